@@ -4,6 +4,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
 use crate::Running;
 
 /// Sends a GET and returns the response head and body.
@@ -24,6 +27,12 @@ pub fn get(port: u16, path: &str) -> io::Result<(String, Vec<u8>)> {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok((head, body))
+}
+
+/// Compresses a body for `content-encoding: gzip`.
+pub fn gzip(body: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(body.as_ref()).and_then(|()| encoder.finish()).expect("a vector takes all")
 }
 
 /// An HTTP service, in a process that is killed on drop.

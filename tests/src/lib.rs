@@ -31,6 +31,7 @@ mod size;
 mod typing;
 mod verdict;
 mod volume;
+pub mod website;
 pub mod wire;
 pub mod witness;
 

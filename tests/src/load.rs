@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cmtp_client::audit::{Journal, Next, RecordKeys};
 use cmtp_client::{
     Answer, CallError, Channel, Client, ClientConfig, Connection, Identity, PreparedRequest,
     Request, Trust,
 };
+use cmtp_codec::journal::Record;
 use cmtp_codec::{Fqmn, PublicKey};
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -367,6 +369,22 @@ pub fn entries(node: &Node) -> Vec<Value> {
     let output = node.cmtpd(&["journal", "list", "--json"]);
     let text = output.succeeded().out();
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+/// Reads the records of a node's journal. It ends early if the node is starting another log.
+///
+/// # Panics
+/// If the journal can't be read.
+pub fn pieces(node: &Node) -> Vec<Record> {
+    let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();
+    let mut pieces = Vec::new();
+    loop {
+        match journal.read().unwrap() {
+            Next::Commit(commit) => pieces.extend(commit.pieces),
+            Next::FileEnd => {}
+            _ => return pieces,
+        }
+    }
 }
 
 /// A timeout longer than any node restart in these tests.

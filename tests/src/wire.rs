@@ -561,6 +561,14 @@ pub fn now() -> u64 {
     u64::try_from(since.as_micros()).expect("before the year 586,000")
 }
 
+/// Sets an unused bit in the last character of the token's signature.
+pub fn stray_bits(token: &str) -> String {
+    let alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let last = token.chars().last().unwrap();
+    let other = alphabet.chars().nth(alphabet.find(last).unwrap() + 1).unwrap();
+    format!("{}{other}", &token[..token.len() - 1])
+}
+
 async fn next_frame(recv: &mut RecvStream, reader: &mut FrameReader) -> Frame {
     loop {
         if let Some(frame) = reader.next_frame().expect("a well-formed frame") {

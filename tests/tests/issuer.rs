@@ -5,16 +5,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
-use std::thread;
 
 use cmtp_client::outside_nonce;
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
-use cmtp_tests::{Home, Node, OutputExt, binary, witness};
-use data_encoding::BASE64;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::PrivatePkcs8KeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use cmtp_tests::website::Website;
+use cmtp_tests::{Home, Node, OutputExt, binary};
 use serde_json::{Value, json};
 
 const PERSONA: &str = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK";
@@ -27,47 +22,15 @@ fn token(claim: &str, value: Value) -> String {
     token_of(1, PERSONA, claim, value)
 }
 
-/// Starts an HTTPS server for `localhost` that serves the keys. Also returns its PEM certificate.
-fn secure_server() -> (String, String) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key.into())
-        .unwrap();
-    let (listener, config) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(config));
-    let url = format!("https://localhost:{}/jwks", listener.local_addr().unwrap().port());
-    thread::spawn(move || {
-        for stream in listener.incoming() {
-            let session = ServerConnection::new(Arc::clone(&config)).unwrap();
-            let mut stream = BufReader::new(StreamOwned::new(session, stream.unwrap()));
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                // A client that does not trust the certificate disconnects.
-                match stream.read_line(&mut head) {
-                    Ok(0) | Err(_) => break,
-                    Ok(_) => {}
-                }
-            }
-            let (keys, stream) = (keys(), stream.get_mut());
-            let length = keys.len();
-            let _gone = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{keys}");
-            let _gone = stream.flush();
-        }
-    });
-    let body = BASE64.encode(made.cert.der());
-    (url, format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"))
-}
-
 #[test]
 fn keys_are_fetched_over_tls_only_with_a_valid_certificate() {
     // [ISS-9]
     let folder = tempfile::tempdir().unwrap();
-    let (url, certificate) = secure_server();
+    let site = Website::start();
+    site.serve("200 OK", &keys());
+    let url = format!("https://localhost:{}/jwks", site.port);
     let (authority, config) = (folder.path().join("ca.pem"), folder.path().join("cmtpd.toml"));
-    fs::write(&authority, certificate).unwrap();
+    fs::write(&authority, &site.authority).unwrap();
     let run = |url: &str, authority: Option<&Path>| {
         fs::write(&config, issuer(url)).unwrap();
         let mut command = Command::new(binary("cmtpd"));

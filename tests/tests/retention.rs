@@ -10,12 +10,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cmtp_client::audit::{Journal, Next, RecordKeys};
 use cmtp_client::hold_records;
 use cmtp_codec::journal::{Hidden, Record};
 use cmtp_spec::{EntryType, Opcode};
 use cmtp_tests::clock::Clock;
-use cmtp_tests::{Home, Node, OutputExt, Volume, binary, until};
+use cmtp_tests::{Home, Node, OutputExt, Volume, binary, load, until};
 use serde_json::Value;
 
 struct Scene {
@@ -79,16 +78,7 @@ impl Scene {
     }
 
     fn pieces(&self) -> Vec<Record> {
-        let mut journal = Journal::open(&self.journal(), RecordKeys::Beside).unwrap();
-        let mut pieces = Vec::new();
-        loop {
-            match journal.read().unwrap() {
-                Next::Commit(commit) => pieces.extend(commit.pieces),
-                Next::FileEnd => {}
-                // The node may be starting another log. Callers that poll will retry.
-                _ => return pieces,
-            }
-        }
+        load::pieces(&self.node)
     }
 
     /// Returns whether anything that the node can decrypt contains `text`.

@@ -6,7 +6,7 @@ use aws_lc_rs::signature::Ed25519KeyPair;
 use cmtp_codec::{Auth, Digest, Frame, KeyList, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, Status, limits, uses};
 use cmtp_tests::session::{Persona, forge};
-use cmtp_tests::wire::{Forge, now, online_seed, root_seed};
+use cmtp_tests::wire::{Forge, now, online_seed, root_seed, stray_bits};
 use cmtp_tests::{OutputExt, until};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
@@ -481,12 +481,4 @@ fn nested(depth: usize) -> Value {
 fn values(forge: &Forge) -> String {
     let names = ["iss", "aud", "sub", "iat", "nbf", "exp", "jti", "scope", "cnf"];
     json!(names.map(|name| &forge.claims[name])).to_string()
-}
-
-/// Sets an unused bit in the last character of the token's signature.
-fn stray_bits(token: &str) -> String {
-    let alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let last = token.chars().last().unwrap();
-    let other = alphabet.chars().nth(alphabet.find(last).unwrap() + 1).unwrap();
-    format!("{}{other}", &token[..token.len() - 1])
 }

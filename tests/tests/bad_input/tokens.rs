@@ -8,7 +8,7 @@ use std::path::Path;
 use aws_lc_rs::hmac;
 use cmtp_codec::{Auth, Digest, Frame, SigningKey};
 use cmtp_spec::{CloseCode, FieldIndex, Status, limits};
-use cmtp_tests::wire::{Answer, Forge, Wire, now, signed};
+use cmtp_tests::wire::{Answer, Forge, Wire, now, signed, stray_bits};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
@@ -280,14 +280,6 @@ fn replaced(forge: &Forge, claims: &[u8]) -> String {
     let header = BASE64URL_NOPAD.encode(forge.header.to_string().as_bytes());
     let text = format!("{header}.{}", BASE64URL_NOPAD.encode(claims));
     format!("{text}.{}", BASE64URL_NOPAD.encode(pair.sign(text.as_bytes()).as_ref()))
-}
-
-/// Sets an unused bit in the last character of the token's signature.
-fn stray_bits(token: &str) -> String {
-    let alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let last = token.chars().last().unwrap();
-    let other = alphabet.chars().nth(alphabet.find(last).unwrap() + 1).unwrap();
-    format!("{}{other}", &token[..token.len() - 1])
 }
 
 /// Returns the names and sizes of the node's files. Excludes the log and the index, which record

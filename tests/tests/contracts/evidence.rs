@@ -2,27 +2,14 @@
 
 use std::fs;
 
-use cmtp_client::audit::{Journal, Next, RecordKeys};
-use cmtp_codec::journal::Record;
 use cmtp_contract::Changes;
 use cmtp_spec::EntryType;
 use cmtp_tests::archive::{Maker, Plan};
+use cmtp_tests::load::pieces;
 use cmtp_tests::{Node, Verdict, until};
 use serde_json::json;
 
 use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, start};
-
-fn pieces(node: &Node) -> Vec<Record> {
-    let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();
-    let mut pieces = Vec::new();
-    loop {
-        match journal.read().unwrap() {
-            Next::Commit(commit) => pieces.extend(commit.pieces),
-            Next::FileEnd => {}
-            _ => return pieces,
-        }
-    }
-}
 
 fn holds(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)

@@ -12,6 +12,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Step};
 use cmtp_tests::round_trip;
+use cmtp_tests::wire::now;
 use futures::StreamExt;
 
 pub(crate) const ROUTE: KeyId = KeyId([0xaa; 16]);
@@ -218,11 +219,6 @@ pub(crate) fn error_of(reply: &Message) -> Option<(String, String)> {
     let headers = reply.headers.as_ref()?;
     let header = |name: &str| headers.get(name).map(ToString::to_string);
     Some((header("Nats-Service-Error-Code")?, header("Nats-Service-Error")?))
-}
-
-pub(crate) fn now() -> u64 {
-    let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    u64::try_from(since.as_micros()).unwrap()
 }
 
 fn random<const N: usize>() -> [u8; N] {

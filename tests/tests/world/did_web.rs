@@ -1,22 +1,15 @@
 //! `--pin did:web:…` and `cmtpd did --web`, against an HTTPS server on loopback.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
-use std::thread;
 
+use cmtp_tests::website::Website;
 use cmtp_tests::{Home, Node, OutputExt};
-use data_encoding::BASE64;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::PrivatePkcs8KeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
 #[test]
 fn key_is_fetched_once_and_a_later_change_is_an_error() {
     let (first, second, site, home) =
-        (Node::start(""), Node::start(""), Site::start(), Home::new());
+        (Node::start(""), Node::start(""), Website::start(), Home::new());
     let did = site.did();
     let call = |node: &Node, file: &str, code| {
         let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
@@ -55,7 +48,7 @@ fn key_is_fetched_once_and_a_later_change_is_an_error() {
 
 #[test]
 fn bad_domain_or_document_pins_nothing() {
-    let (node, site, home) = (Node::start(""), Site::start(), Home::empty());
+    let (node, site, home) = (Node::start(""), Website::start(), Home::empty());
     let (did, good) = (site.did(), site.document(&node, ""));
     let with_methods = |methods: Value| json!({ "id": did, "verificationMethod": methods });
     let method = json!({ "id": "#cmtp-node", "publicKeyMultibase": "z6Mk" });
@@ -95,77 +88,4 @@ fn bad_domain_or_document_pins_nothing() {
     }
     assert!(!home.file("known_domains").exists());
     assert!(site.requests().iter().all(|it| it.contains("/.well-known/did.json")));
-}
-
-/// An HTTPS server for `localhost` that gives one response to every request.
-struct Site {
-    port: u16,
-    /// The certificate, as PEM.
-    authority: String,
-    response: Arc<Mutex<String>>,
-    /// The first line of each request.
-    requests: Arc<Mutex<Vec<String>>>,
-}
-
-impl Site {
-    fn start() -> Self {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-        let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key.into())
-            .unwrap();
-        let (listener, config) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(config));
-        let body = BASE64.encode(made.cert.der());
-        let site = Self {
-            port: listener.local_addr().unwrap().port(),
-            authority: format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"),
-            response: Arc::default(),
-            requests: Arc::default(),
-        };
-        let (response, requests) = (Arc::clone(&site.response), Arc::clone(&site.requests));
-        thread::spawn(move || {
-            for stream in listener.incoming() {
-                let session = ServerConnection::new(Arc::clone(&config)).unwrap();
-                let mut stream = StreamOwned::new(session, stream.unwrap());
-                // A client that does not trust the certificate sends no line.
-                let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                requests.lock().unwrap().extend(head.into_iter().next());
-                let response = response.lock().unwrap().clone();
-                let _gone = stream.write_all(response.as_bytes()).and_then(|()| stream.flush());
-            }
-        });
-        site
-    }
-
-    fn did(&self) -> String {
-        format!("did:web:localhost%3A{}", self.port)
-    }
-
-    /// Returns the node's document for a path of this site.
-    fn document(&self, node: &Node, path: &str) -> String {
-        let output = node.cmtpd(&["did", "--web", &format!("localhost:{}{path}", self.port)]);
-        output.succeeded().out()
-    }
-
-    fn serve(&self, status: &str, body: &str) {
-        *self.response.lock().unwrap() =
-            format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    }
-
-    fn requests(&self) -> Vec<String> {
-        self.requests.lock().unwrap().clone()
-    }
-
-    /// Runs `cmtp` with trust in this site's certificate. Words are separated by spaces.
-    #[track_caller]
-    fn cmtp(&self, home: &Home, line: &str, code: i32) -> String {
-        fs::write(home.file("ca.pem"), &self.authority).unwrap();
-        let mut command = home.command();
-        command.env("SSL_CERT_FILE", home.file("ca.pem")).current_dir(home.file(""));
-        command.args(line.split(' ')).output().unwrap().exited(code).err()
-    }
 }

@@ -10,9 +10,8 @@ use std::process::Output;
 
 use cmtp_codec::{Replay, Verified};
 use cmtp_tests::OutputExt;
+use cmtp_tests::http::gzip;
 use cmtp_tests::witness::until;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::Value;
 
 use super::super::client::Call;
@@ -124,10 +123,4 @@ impl Public {
 /// Returns a caller's frame, with a mask of zeros.
 fn masked(first: u8, content: &[u8]) -> Vec<u8> {
     [&[first, 0x80 | u8::try_from(content.len()).unwrap(), 0, 0, 0, 0], content].concat()
-}
-
-fn gzip(text: &str) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes()).unwrap();
-    encoder.finish().unwrap()
 }

@@ -1,23 +1,14 @@
 //! The bodies of one call, as files and on the page.
 
-use std::io::Write;
-
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use cmtp_tests::http::gzip;
 
 use super::{Console, proof_of};
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).unwrap();
-    encoder.finish().unwrap()
-}
 
 #[test]
 fn a_saved_body_is_exact_and_no_browser_or_spreadsheet_runs_it() {
     // [LOK-19]
     let console = Console::new("");
-    let cut = &gzip(&b"%PDF-1.7 ".repeat(999))[..40];
+    let cut = &gzip(b"%PDF-1.7 ".repeat(999))[..40];
     for (kind, coding, sent, saved, extension) in [
         ("application/pdf", "identity", &b"%PDF-1.7\0\xff"[..], &b"%PDF-1.7\0\xff"[..], "pdf"),
         ("Application/JSON; charset=utf-8", "gzip", &gzip(b"{}"), b"{}", "json"),

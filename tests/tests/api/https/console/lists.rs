@@ -1,12 +1,10 @@
 //! The calls that a list selects, and its columns.
 
 use std::fs;
-use std::io::Write;
 
+use cmtp_tests::http::gzip;
 use cmtp_tests::random::Random;
 use cmtp_tests::{OutputExt, size};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
 use super::super::super::client::Call;
@@ -28,12 +26,6 @@ const PATHS: [&str; 9] = [
 
 fn pick<'a>(random: &mut Random, all: &[&'a str]) -> &'a str {
     all[random.below(all.len())]
-}
-
-fn gzip(text: &str) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes()).unwrap();
-    encoder.finish().unwrap()
 }
 
 /// Makes calls of every kind. Some streams span several summaries, and one stays open.

@@ -1,12 +1,10 @@
 //! Passwords and tokens in bodies and queries.
 
-use std::io::Write;
 use std::process::Command;
 
+use cmtp_tests::http::gzip;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, Running, assert_has, binary, reserve_port};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::Value;
 
 use super::{CONFIG, Console, Public, proof_of};
@@ -83,12 +81,10 @@ fn notices_are_bounded() {
 #[test]
 fn the_console_masks_them_and_says_where_they_still_are() {
     let console = Console::new("");
-    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(TOKEN).unwrap();
     let call = console
         .call("POST /login?pwd=query-4711")
         .body(r#"{"user": "clerk", "password": "typed-4711"}"#);
-    console.call_with(call, 200, &[("content-encoding", "gzip")], &packed.finish().unwrap());
+    console.call_with(call, 200, &[("content-encoding", "gzip")], &gzip(TOKEN));
     let listed = &console.calls("/shop/calls?text=typed-4711")[0];
     assert_eq!(
         (&listed["path"], &listed["masked"]),
