@@ -8,11 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use cmtp_codec::log::{NoteKind, SignedCheckpoint, VerifierKey};
+use cmtp_codec::log::{NoteKind, VerifierKey};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 use cmtp_tests::archive::{Archive, Maker, Plan};
-use cmtp_tests::{Home, Node, OutputExt, PACE, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, reserve_port};
 use serde_json::Value;
 
 /// Small log files, so that they get moved, and frequent checkpoints.

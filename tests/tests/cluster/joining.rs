@@ -1,7 +1,7 @@
 //! Machines that are configured as members: joining with a secret, rejoining, and new addresses.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 

@@ -10,7 +10,7 @@ use async_nats::{Client, HeaderMap};
 use cmtp_spec::{EntryType, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::notes::{notes, refusals};
-use cmtp_tests::{Home, NatsServer, Node, OutputExt, PACE, binary, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, binary, round_trip};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::Value;

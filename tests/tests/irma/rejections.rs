@@ -9,7 +9,6 @@ use aws_lc_rs::hmac;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use cmtp_tests::login::Login;
 use cmtp_tests::network::Network;
-use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, OutputExt, binary, stdout_of};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};

@@ -9,7 +9,6 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, OutputExt, binary};
 
 fn utf16(text: &str) -> Vec<u8> {

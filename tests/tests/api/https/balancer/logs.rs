@@ -1,10 +1,9 @@
 //! The log and the metrics of requests that reach no API.
 
-use std::fs;
 use std::io::{Read, Write};
 
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, reserve_port};
+use cmtp_tests::{Node, reserve_port};
 
 use super::{Connection, Pem};
 use crate::api::client::Call;

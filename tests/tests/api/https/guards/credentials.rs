@@ -8,7 +8,6 @@ use cmtp_spec::FieldIndex;
 use cmtp_tests::OutputExt;
 use cmtp_tests::cluster::succeeds;
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::witness::until;
 use data_encoding::BASE64_NOPAD;
 
 use super::{basic, signed_token, token};
