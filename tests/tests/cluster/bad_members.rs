@@ -95,7 +95,7 @@ fn a_member_with_another_history_stops_and_keeps_its_data() {
     let other = User::new(&cluster[2]);
     assert_eq!(other.body(&cluster.url(COLOR), &[]), "old");
 
-    let returned = Watched::restart(&mut cluster, 1, &[]);
+    Watched::restart(&mut cluster, 1, &[]);
     // Either the leader's entries or the comparison of the journals shows the conflict first.
     cluster[1].await_log("To continue with the majority's history, replace this member");
     assert_eq!(cluster[1].wait().code(), Some(1));
@@ -201,7 +201,7 @@ fn a_member_with_older_or_damaged_online_keys_does_not_use_them() {
     });
     cluster.stop(2);
     fs::write(&file, older).unwrap();
-    let member = Watched::restart(&mut cluster, 2, &[]);
+    Watched::restart(&mut cluster, 2, &[]);
     write_color(&User::new(&cluster[1]), &cluster, "blue");
     cluster[2].await_log("online.keys has key list 1, but the cluster uses list 2");
 
@@ -256,7 +256,7 @@ fn a_wrong_clock_dates_no_entry() {
     let (user, variables) = (User::new(cluster.any()), clock.variables());
     let wrapper: Vec<&str> =
         ["env"].into_iter().chain(variables.iter().map(String::as_str)).collect();
-    let wrong = Watched::restart(&mut cluster, 3, &wrapper);
+    Watched::restart(&mut cluster, 3, &wrapper);
     cluster.command(&["cluster", "transfer", "3"]);
     // It jumps on the leader.
     clock.set("+1d");

@@ -63,7 +63,7 @@ fn a_member_says_why_it_cannot_reach_the_others() {
     // [CLU-38]
     let mut cluster = Cluster::start(CONFIG, 3);
     [2, 3].into_iter().for_each(|id| cluster[id].kill());
-    let member = Watched::restart(&mut cluster, 1, &[]);
+    Watched::restart(&mut cluster, 1, &[]);
     await_status(&cluster[1], "is not reachable: no response");
     cluster[1].await_log("is not reachable: no response");
 }
@@ -123,7 +123,7 @@ fn a_leader_that_alone_cannot_reach_a_service_hands_over() {
     let user = User::new(cluster.any());
     let hide = "mount -t tmpfs none \"$0\" && exec \"$@\"";
     let wrapper = ["unshare", "--mount", "sh", "-c", hide, directory.path().to_str().unwrap()];
-    let cut_off = Watched::restart(&mut cluster, 1, &wrapper);
+    Watched::restart(&mut cluster, 1, &wrapper);
     cluster.command(&["cluster", "transfer", "1"]);
     until("the service responds", || {
         let output = user.command(&["call", &cluster.url("0xS:web:page")]).output().unwrap();

@@ -580,7 +580,7 @@ fn caller_is_told_of_the_connection_limit() {
     // [LIM-6]
 
     let config = "[session]\nopen = false\n[limits]\nconnections-per-address-max = 1\n";
-    let mut node = Node::start(config);
+    let node = Node::start(config);
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:**"]);
     let (url, ticks) = (node.url("0xS:echo"), node.url("0xS:time:ticks"));
