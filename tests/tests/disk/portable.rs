@@ -1,5 +1,6 @@
 //! The fallbacks for systems other than Linux are as durable as its own calls.
 
+use std::fs;
 use std::process::Command;
 
 use cmtp_tests::load::{Caller, Receipt, check};
@@ -21,6 +22,7 @@ async fn a_finished_backup_survives_a_power_cut() {
     let received = [Receipt::of(&caller.insist(&mut connection, &request).await)];
     for wrapper in [&PORTABLE[..1], &PORTABLE] {
         let volume = Volume::new(48);
+        fs::create_dir(volume.path().join("new")).unwrap();
         let mut backup = Command::new(wrapper[0]);
         backup.args(&wrapper[1..]).arg(binary("cmtpd")).arg("backup");
         backup.arg(volume.path().join("new/backup")).arg("--data").arg(node.data());
