@@ -41,6 +41,7 @@ pub struct McpCall {
     is_write: bool,
     /// The JSON text of the ID, if the client awaits a JSON-RPC response.
     id: Option<String>,
+    is_tool_call: bool,
     tasks: Vec<String>,
 }
 
@@ -122,6 +123,11 @@ impl McpCall {
     /// Returns whether the call has the write form.
     pub const fn is_write(&self) -> bool {
         self.is_write
+    }
+
+    /// Returns whether the message is a `tools/call`.
+    pub const fn is_tool_call(&self) -> bool {
+        self.is_tool_call
     }
 
     /// Returns the JSON text of the request's ID, if the client awaits a response.

@@ -11,6 +11,8 @@ use cmtp_codec::Digest;
 use cmtp_codec::journal::Record;
 use cmtp_spec::EntryType;
 use data_encoding::HEXLOWER;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
 
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::{Draft, Journal};
@@ -20,7 +22,14 @@ pub(crate) struct TaskCreators {
     journal: Arc<Journal>,
     index: Arc<Index>,
     /// [MCP-15] Set in a fleet.
-    shared: OnceLock<Bucket>,
+    shared: OnceLock<Arc<Shared>>,
+}
+
+/// The copy in the archive.
+struct Shared {
+    bucket: Bucket,
+    /// Failed uploads are repeated one at a time, in their order.
+    retries: Mutex<()>,
 }
 
 impl TaskCreators {
@@ -30,39 +39,59 @@ impl TaskCreators {
 
     /// Shares the table with the other nodes of a fleet. A node may write only below `nodes`.
     pub(crate) fn share(&self, archive: &Archive) {
-        self.shared.get_or_init(|| archive.keys.below(&format!("{}/tasks", Archive::NODES)));
+        let bucket = archive.keys.below(&format!("{}/tasks", Archive::NODES));
+        self.shared.get_or_init(|| Arc::new(Shared { bucket, retries: Mutex::default() }));
     }
 
-    /// Returns once the creator is durable.
+    /// Returns once the creator is durable. If the archive fails, the upload continues in the background.
     pub(crate) async fn record(&self, task: Digest, creator: Digest) -> io::Result<()> {
         let note = Draft::note(EntryType::TASK, &[task.0, creator.0].concat());
         let note = note.map_err(|_unspecified| io::Error::other("can't encrypt the entry"))?;
         self.journal.record(Draft { is_urgent: false, ..note }).await.map_err(io::Error::other)?;
+        let Some(shared) = self.shared.get() else { return Ok(()) };
+        shared.put(task, creator).await.inspect_err(|_| {
+            tokio::spawn(timeout(RETRY_FOR, Arc::clone(shared).retry(task, creator)));
+        })
+    }
+
+    /// Returns the last creator of `task`.
+    pub(crate) async fn get(&self, task: Digest) -> io::Result<Option<Digest>> {
+        let shared = match self.shared.get() {
+            Some(shared) => shared.get(task).await,
+            None => Ok(None),
+        };
+        if let Ok(Some(_)) = shared {
+            return shared;
+        }
+        self.index.get(&row_key(&task.0))?.map_or(shared, |row| Ok(creator(&row.value)))
+    }
+}
+
+impl Shared {
+    async fn get(&self, task: Digest) -> io::Result<Option<Digest>> {
+        let object = self.request(move |bucket| bucket.get(&HEXLOWER.encode(&task.0))).await?;
+        Ok(object.and_then(|it| creator(&it.bytes)))
+    }
+
+    async fn put(&self, task: Digest, creator: Digest) -> io::Result<()> {
         let put = move |bucket: Bucket| bucket.put(&HEXLOWER.encode(&task.0), creator.0.to_vec());
-        self.in_archive(put).await.map(drop)
+        self.request(put).await.map(drop)
     }
 
-    /// Returns whether the last creator of `task` is `caller`.
-    pub(crate) async fn has(&self, task: Digest, caller: Digest) -> io::Result<bool> {
-        let shared = self.in_archive(move |bucket| bucket.get(&HEXLOWER.encode(&task.0))).await;
-        if let Ok(Some(Some(object))) = &shared {
-            return Ok(object.bytes[..] == caller.0);
-        }
-        match self.index.get(&row_key(&task.0))? {
-            Some(row) => Ok(row.value == caller.0),
-            None => shared.map(|_absent| false),
+    async fn retry(self: Arc<Self>, task: Digest, creator: Digest) {
+        let _turn = self.retries.lock().await;
+        while self.put(task, creator).await.is_err() {
+            sleep(ARCHIVE_TIMEOUT).await;
         }
     }
 
-    /// Returns `None` outside a fleet.
-    async fn in_archive<T: Send + 'static>(
+    async fn request<T: Send + 'static>(
         &self,
         request: impl FnOnce(Bucket) -> Result<T, ArchiveError> + Send + 'static,
-    ) -> io::Result<Option<T>> {
-        let Some(bucket) = self.shared.get().cloned() else { return Ok(None) };
+    ) -> io::Result<T> {
+        let bucket = self.bucket.clone();
         let request = tokio::task::spawn_blocking(move || request(bucket));
-        let response = tokio::time::timeout(ARCHIVE_TIMEOUT, request).await??;
-        response.map(Some).map_err(io::Error::other)
+        timeout(ARCHIVE_TIMEOUT, request).await??.map_err(io::Error::other)
     }
 }
 
@@ -76,6 +105,10 @@ pub(crate) fn row(piece: &Record) -> Option<Row> {
     Some(Row { key: row_key(task), value: Some(creator.to_vec()) })
 }
 
+fn creator(stored: &[u8]) -> Option<Digest> {
+    stored.try_into().ok().map(Digest)
+}
+
 fn row_key(task: &[u8; 32]) -> Vec<u8> {
     [&[TASKS][..], task].concat()
 }
@@ -84,3 +117,4 @@ fn row_key(task: &[u8; 32]) -> Vec<u8> {
 const TASKS: u8 = b'T';
 /// An outage of the storage delays a call by no more than this.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_FOR: Duration = Duration::from_secs(3600);

@@ -7,6 +7,7 @@ import threading
 
 from fleets import Fleet
 from scene import Api
+from storage import until
 
 
 class Tools(http.server.BaseHTTPRequestHandler):
@@ -58,5 +59,8 @@ class Tasks(Fleet):
             node.line.cut(rb"^[A-Z]+ /\S*/tasks/")
         self.assertEqual(outcome(first, self.ada, "tools/call", name="t3", task={}), "result")
         self.assertEqual([results(first, "t3"), results(second, "t3")], [["result", "error"], [503, 503]])
+        for node in first, second:
+            node.line.mend()
+        until("the upload is repeated", lambda: results(second, "t3") == ["result", "error"])
         self.maintain()
         self.audit()

@@ -57,7 +57,13 @@ impl McpHead {
             return Err(Fault::NotPost);
         }
         let path = if is_read { path.to_owned() } else { endpoint.path_of(SESSION) };
-        Ok(Self(Kind::Bodiless(McpCall { path, is_write: !is_read, id: None, tasks: Vec::new() })))
+        Ok(Self(Kind::Bodiless(McpCall {
+            path,
+            is_write: !is_read,
+            id: None,
+            is_tool_call: false,
+            tasks: Vec::new(),
+        })))
     }
 
     /// Reads the whole body, in time that is linear in its size.

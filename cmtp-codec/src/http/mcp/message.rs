@@ -33,7 +33,9 @@ impl<'a> Message<'a> {
             return Err(Fault::Id.into());
         }
         let message = read_content(&object).and_then(|(kind, params)| {
-            Ok(Self { id, tasks: task_ids(&kind, &params)?, kind, params })
+            let mut tasks = task_ids(&kind, &params)?;
+            tasks.extend(id.and_then(|_request| related_task(&params)));
+            Ok(Self { id, tasks, kind, params })
         });
         message.map_err(|fault| McpError { fault, id: id.map(str::to_owned) })
     }
@@ -61,13 +63,14 @@ impl<'a> Message<'a> {
     /// [MCP-5] Returns the message's path and form.
     pub(super) fn into_call(self, endpoint: &McpEndpoint) -> McpCall {
         let id = self.method().and(self.id).map(str::to_owned);
+        let is_tool_call = matches!(self.kind, Kind::Tool(_));
         let (path, is_write) = match self.kind {
             Kind::Response => (endpoint.path_of(RESPONSE), false),
             Kind::Read(method) => (endpoint.path_of(method), false),
             Kind::Tool(name) => (endpoint.path_of(&format!("{TOOL_CALL}/{name}")), true),
             Kind::Other(method) => (endpoint.path_of(&format!("{OTHER}/{method}")), true),
         };
-        McpCall { path, is_write, id, tasks: self.tasks }
+        McpCall { path, is_write, id, is_tool_call, tasks: self.tasks }
     }
 }
 
@@ -100,10 +103,6 @@ fn read_content<'a>(object: &Object<'a>) -> Result<(Kind, Object<'a>), Fault> {
 
 /// [MCP-13] Returns the tasks that `params` name. Some servers ignore the case of a key, and the type of its value.
 fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
-    fn member<'a>(object: &'a Object<'_>, name: &str) -> Option<&'a str> {
-        let found = object.members().find(|(key, _)| key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value).filter(|it| *it != "null")
-    }
     // `notifications/tasks/status` is about one of the client's own tasks.
     let is_about_task = match kind {
         Kind::Read(method) => method.starts_with(TASK),
@@ -111,7 +110,7 @@ fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
         Kind::Response | Kind::Tool(_) => false,
     };
     let id = member(params, "taskId").filter(|_| is_about_task);
-    let mut ids = Vec::from_iter(id.map(|it| string(it).unwrap_or_else(|| it.to_owned())));
+    let mut ids = Vec::from_iter(id.map(task_id));
     let filter = member(params, "notifications").filter(|_| matches!(kind, Kind::Read(LISTEN)));
     let filter = filter.map(Object::parse).transpose()?;
     if let Some(list) = filter.as_ref().and_then(|it| member(it, "taskIds")) {
@@ -119,6 +118,29 @@ fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
         ids.extend(serde_json::from_str::<Vec<String>>(list).map_err(|_other| Fault::Shape)?);
     }
     Ok(ids)
+}
+
+/// [MCP-13] Returns the task to whose queue a server may add its response. If servers could read the
+/// metadata differently, the result is an ID that no task has.
+fn related_task(params: &Object<'_>) -> Option<String> {
+    let mut value = member(params, "_meta")?.to_owned();
+    for name in [RELATED_TASK, "taskId"] {
+        value = match Object::parse(&value) {
+            Ok(object) => member(&object, name)?.to_owned(),
+            Err(Fault::NotObject) => return None,
+            Err(_ambiguous) => return Some(String::new()),
+        };
+    }
+    Some(task_id(&value))
+}
+
+fn member<'a>(object: &'a Object<'_>, name: &str) -> Option<&'a str> {
+    let found = object.members().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    found.map(|(_, value)| value).filter(|it| *it != "null")
+}
+
+fn task_id(json: &str) -> String {
+    string(json).unwrap_or_else(|| json.to_owned())
 }
 
 fn tool_name(params: &Object<'_>) -> Result<String, Fault> {
@@ -148,6 +170,7 @@ fn is_id(json: &str) -> bool {
 }
 
 const TASK: &str = "task";
+const RELATED_TASK: &str = "io.modelcontextprotocol/related-task";
 const LISTEN: &str = "subscriptions/listen";
 /// Bytes of JSON, for about 25,000 UUIDs.
 const TASK_LIST_MAX: usize = 1 << 20;

@@ -84,9 +84,10 @@ impl McpCheck {
     ) -> Result<InSession, Refusal> {
         let session = owner.check(headers)?;
         self.binds_tasks = tasks.is_some();
-        let may_create = self.binds_tasks && (self.is_write || headers.contains_key(LAST_EVENT));
         // [MCP-14] A client asks for a task, or declares that it takes one, in the request.
-        if may_create && (body.is_empty() || memmem::find(body, b"task").is_some()) {
+        let expects_task = self.binds_tasks
+            && (headers.contains_key(LAST_EVENT) || memmem::find(body, b"task").is_some());
+        if expects_task {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
         Ok(InSession {
@@ -95,7 +96,7 @@ impl McpCheck {
             call: Arc::clone(&self.call),
             turn: None,
             tasks,
-            may_create,
+            may_create: expects_task || self.is_write,
         })
     }
 
@@ -128,8 +129,6 @@ impl InSession {
         let call = self.call.get().ok_or_else(|| Refusal::internal("the MCP message is unread"))?;
         if let Some(tasks) = &self.tasks {
             tasks.check(call.tasks(), table).await?;
-            // The response to `tasks/cancel` looks like a creation.
-            self.may_create &= call.tasks().is_empty();
         }
         if let Some((session, id)) = self.session.zip(call.id()) {
             self.turn = Some(Turn::wait(session, id).await?);
@@ -149,7 +148,7 @@ impl InSession {
         table: &Arc<TaskCreators>,
     ) {
         if let (Some(tasks), Ok(reply), true) = (self.tasks, &mut *reply, self.may_create) {
-            tasks.watch(reply, table).await;
+            tasks.watch(reply, self.call.get().is_some_and(McpCall::is_tool_call), table).await;
         }
         if let Some(turn) = self.turn {
             turn.end_with(reply);

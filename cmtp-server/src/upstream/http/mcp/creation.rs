@@ -4,6 +4,7 @@ use std::mem;
 
 use memchr::memmem;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 /// A reader of a JSON body or of server-sent events.
 pub(super) struct CreationReader {
@@ -14,17 +15,40 @@ pub(super) struct CreationReader {
     is_in_line: bool,
 }
 
-/// A tool's own output lies deeper than these members, and so can't pose as a task.
+/// A task that a message creates.
+pub(super) struct Creation {
+    pub(super) id: String,
+    /// Whether the message also has a tool's output, which its caller may have chosen.
+    pub(super) has_content: bool,
+}
+
 #[derive(Deserialize)]
-struct Creation {
-    result: Task,
+struct Response {
+    result: Outcome,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Outcome {
+    task: Option<Task>,
+    result_type: Option<String>,
+    task_id: Option<String>,
+    #[serde(rename = "_meta")]
+    meta: Option<Meta>,
+    content: Option<IgnoredAny>,
+}
+
+/// FastMCP 2 names a task here.
+#[derive(Deserialize)]
+struct Meta {
+    #[serde(rename = "modelcontextprotocol.io/task")]
+    task: Option<Task>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Task {
-    task_id: Option<String>,
-    task: Option<Box<Task>>,
+    task_id: String,
 }
 
 impl CreationReader {
@@ -32,8 +56,8 @@ impl CreationReader {
         Self { has_events, text: Vec::new(), is_in_line: false }
     }
 
-    /// Returns the ID of a task if `bytes` end the message that creates it.
-    pub(super) fn push(&mut self, bytes: &[u8]) -> Option<String> {
+    /// Returns a task if `bytes` end the message that creates it.
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Option<Creation> {
         if !self.has_events {
             let may_end = self.text.len() < TEXT_MAX && bytes.trim_ascii_end().ends_with(b"}");
             self.append(bytes);
@@ -56,10 +80,12 @@ impl CreationReader {
     }
 }
 
-fn created(message: &[u8]) -> Option<String> {
+fn created(message: &[u8]) -> Option<Creation> {
     memmem::find(message, b"\"taskId\"")?;
-    let Creation { result } = serde_json::from_slice(message).ok()?;
-    result.task.and_then(|it| it.task_id).or(result.task_id)
+    let Response { result } = serde_json::from_slice(message).ok()?;
+    let nested = result.task.or_else(|| result.meta?.task).map(|it| it.task_id);
+    let flat = result.task_id.filter(|_| result.result_type.is_some_and(|it| it == "task"));
+    Some(Creation { id: nested.or(flat)?, has_content: result.content.is_some() })
 }
 
 /// Such a message has no result of the tool yet, and so fits in 64 KiB. The rest is for an event's other lines.
@@ -79,6 +105,7 @@ mod tests {
             (false, creation.to_owned(), true),
             (false, r#"{"result":{"resultType":"task","taskId":"t1"}}"#.to_owned() + "\n", true),
             (false, output.to_owned(), false),
+            (false, r#"{"result":{"taskId":"t1"}}"#.to_owned(), false),
             (true, format!("event: message\r\ndata: {creation}\r\n\r\n"), true),
             (true, format!("id: 1\ndata:\n\ndata: {status}\n\ndata:{creation}\n\n"), true),
             (true, format!("data: {long}\n\ndata: {creation}\n\n"), true),
@@ -87,7 +114,7 @@ mod tests {
         ] {
             for size in [1, 2, 7, 40, usize::MAX] {
                 let mut reader = CreationReader::new(has_events);
-                let id = text.as_bytes().chunks(size).find_map(|part| reader.push(part));
+                let id = text.as_bytes().chunks(size).find_map(|part| Some(reader.push(part)?.id));
                 assert_eq!(id.as_deref(), is_created.then_some("t1"), "{size}: {text:.200}");
             }
         }

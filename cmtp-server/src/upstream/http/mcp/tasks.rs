@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::storage::task_creators::TaskCreators;
-use crate::upstream::http::mcp::creation::CreationReader;
+use crate::upstream::http::mcp::creation::{Creation, CreationReader};
 use crate::upstream::http::mcp::has_events;
 
 /// One caller's access to the tasks of a route.
@@ -27,9 +27,9 @@ impl Tasks {
     /// [MCP-13] Denies a request unless the caller has created all of these tasks.
     pub(super) async fn check(&self, ids: &[String], table: &TaskCreators) -> Result<(), Refusal> {
         for id in BTreeSet::from_iter(ids) {
-            match table.has(mac(&self.route, id), mac(&self.caller, id)).await {
-                Ok(true) => {}
-                Ok(false) => return Err(Refusal::forbidden(NOT_YOURS).without_effect()),
+            match table.get(mac(&self.route, id)).await {
+                Ok(creator) if creator == Some(mac(&self.caller, id)) => {}
+                Ok(_other) => return Err(Refusal::forbidden(NOT_YOURS).without_effect()),
                 Err(error) => {
                     tracing::warn!(%error, "cannot look up the creator of an MCP task");
                     return Err(Refusal::unavailable(NO_LOOKUP).without_effect().after(1));
@@ -40,19 +40,24 @@ impl Tasks {
     }
 
     /// [MCP-14] Records the task that `reply` creates, before the caller learns of it.
-    pub(super) async fn watch(self, reply: &mut Reply, table: &Arc<TaskCreators>) {
+    pub(super) async fn watch(
+        self,
+        reply: &mut Reply,
+        is_tool_call: bool,
+        table: &Arc<TaskCreators>,
+    ) {
         let mut reader = CreationReader::new(has_events(reply));
-        if let Some(id) = reply.body.as_ref().and_then(|body| reader.push(body)) {
-            return self.record(&id, table).await;
+        if let Some(task) = reply.body.as_ref().and_then(|body| reader.push(body)) {
+            return self.record(&task, is_tool_call, table).await;
         }
         let Some(rest) = reply.segments.take() else { return };
         let mut waiting = Some((self, Arc::clone(table)));
         let watched = rest.and_then(move |part| {
-            let id = waiting.as_ref().and_then(|_| reader.push(&part));
-            let created = id.and_then(|id| Some((id, waiting.take()?)));
+            let task = waiting.as_ref().and_then(|_| reader.push(&part));
+            let created = task.and_then(|task| Some((task, waiting.take()?)));
             async move {
-                if let Some((id, (tasks, table))) = created {
-                    tasks.record(&id, &table).await;
+                if let Some((task, (tasks, table))) = created {
+                    tasks.record(&task, is_tool_call, &table).await;
                 }
                 Ok(part)
             }
@@ -61,8 +66,19 @@ impl Tasks {
     }
 
     /// The tool has started, so its response passes even after an error.
-    async fn record(&self, id: &str, table: &TaskCreators) {
-        if let Err(error) = table.record(mac(&self.route, id), mac(&self.caller, id)).await {
+    async fn record(&self, creation: &Creation, is_tool_call: bool, table: &TaskCreators) {
+        let task = mac(&self.route, &creation.id);
+        // A server may use an ID again for a tool call. Any other response may only mention another's task.
+        let may_replace = is_tool_call && !creation.has_content;
+        let recorded = match may_replace {
+            true => Ok(None),
+            false => table.get(task).await,
+        };
+        let stored = match recorded {
+            Ok(None) => table.record(task, mac(&self.caller, &creation.id)).await,
+            other => other.map(drop),
+        };
+        if let Err(error) = stored {
             tracing::warn!(%error, "cannot store the creator of an MCP task, who may be denied its result");
         }
     }

@@ -7,7 +7,7 @@ use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, assert_has};
 
 use super::super::{CONFIG, add_key, with};
-use super::{JSON, SEARCH, Tools, Vector, Way, config, message, post, rpc_error, tool_call};
+use super::{JSON, SEARCH, Tools, Vector, Way, config, message, post, rpc_error, tasks, tool_call};
 use crate::api::client::Call;
 use crate::api::duplex::scene::handshake;
 
@@ -15,7 +15,9 @@ use crate::api::duplex::scene::handshake;
 fn each_vector_has_its_path_or_never_reaches_the_server() {
     // [MCP-2] [MCP-3] [MCP-4] [MCP-5] [MCP-6]
     let tools = Tools::new();
-    let ada = Way { key: Some(&tools.public.key), ..tools.listener() };
+    let ada = tools.ada();
+    // One vector asks about this task.
+    ada.responded(tasks::start(), JSON, &tasks::creation("7"));
     for vector in Vector::all() {
         if let Some(status) = vector.0["status"].as_u64() {
             ada.stopped(vector.call(), status as u16);

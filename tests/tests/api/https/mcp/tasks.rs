@@ -2,20 +2,22 @@
 
 use std::fs;
 
+use cmtp_tests::OutputExt;
+
 use super::{JSON, Tools, Way, post, rpc_error, tool_call};
 use crate::api::client::Call;
 
 const EVENTS: (&str, &str) = ("content-type", "text/event-stream");
 
 impl Tools {
-    fn ada(&self) -> Way<'_> {
+    pub(super) fn ada(&self) -> Way<'_> {
         Way { key: Some(&self.public.key), ..self.listener() }
     }
 }
 
 impl Way<'_> {
     /// Lets the server respond to `call` with `body`, and returns the encodings that it was offered.
-    fn responded(&self, call: Call, kind: (&str, &str), body: &str) -> String {
+    pub(super) fn responded(&self, call: Call, kind: (&str, &str), body: &str) -> String {
         let call = self.signed_in(call).header("accept-encoding", "gzip");
         let headers = [kind, ("connection", "close")];
         self.scene.exchange(self.door, call, |it| it.respond(200, &headers, body.as_bytes()));
@@ -49,24 +51,45 @@ pub(super) fn creation(id: &str) -> String {
     format!(r#"{{"id":7,"result":{{"task":{{"taskId":"{id}"}}}}}}"#)
 }
 
+/// As FastMCP 2 creates a task.
+fn in_metadata(id: &str) -> String {
+    let meta = format!(r#"{{"modelcontextprotocol.io/task":{{"taskId":"{id}"}}}}"#);
+    format!(r#"{{"id":7,"result":{{"content":[],"_meta":{meta}}}}}"#)
+}
+
 #[test]
 fn only_its_creator_can_ask_about_a_task() {
     // [MCP-13] [MCP-14]
     let tools = Tools::new();
     let ada = tools.ada();
     let bot = tools.listener();
-    let resume = Call::new("GET /mcp").header("last-event-id", "1");
+    let permit =
+        ["policy", "allow", "--group", "api_key/agents", "shop/mcp/other/tickets/show", "--write"];
+    tools.public.scene.node.cmtpd(&permit).succeeded();
+    let resume = || Call::new("GET /mcp").header("last-event-id", "1");
     for (id, call, kind, body) in [
         ("t1", start(), JSON, creation("t1")),
         ("t2", start(), JSON, r#"{"id":7,"result":{"resultType":"task","taskId":"t2"}}"#.into()),
         ("3", start(), EVENTS, format!("event: message\ndata: {}\n\n", creation("3"))),
-        ("t4", resume, EVENTS, format!("data: {}\n\n", creation("t4"))),
+        ("t4", resume(), EVENTS, format!("data: {}\n\n", creation("t4"))),
+        ("t5", start(), JSON, in_metadata("t5")),
+        ("t6", request("prompts/get", r#""name":"a","task":{}"#), JSON, creation("t6")),
     ] {
         ada.is_denied(result_of(id));
         assert_eq!(ada.responded(call, kind, &body), "identity");
         // A tool's own output claims no task.
         let output = format!(r#"{{"result":{{"structuredContent":{{"taskId":"{id}"}}}}}}"#);
         assert_eq!(bot.responded(post(&tool_call("search", "")), JSON, &output), "gzip");
+        // Nor does a response that only mentions it.
+        for (call, kind, body) in [
+            (start(), JSON, format!(r#"{{"result":{{"taskId":"{id}"}}}}"#)),
+            (start(), JSON, format!(r#"{{"result":{{"content":[],"task":{{"taskId":"{id}"}}}}}}"#)),
+            (start(), JSON, in_metadata(id)),
+            (request("tickets/show", &format!(r#""taskId":"{id}""#)), JSON, creation(id)),
+            (resume(), EVENTS, format!("data: {}\n\n", creation(id))),
+        ] {
+            bot.responded(call, kind, &body);
+        }
         ada.passes(result_of(id));
         bot.is_denied(result_of(id));
         bot.is_denied(request("tasks/get", &format!(r#""TASKID":"{id}""#)));
@@ -79,6 +102,12 @@ fn only_its_creator_can_ask_about_a_task() {
     ada.passes(listen(r#"["t1","t2"]"#));
     ada.is_denied(listen(r#"["t1","t0"]"#));
     ada.is_denied(request("Tasks_Cancel", r#""taskId":"t0""#));
+    let related = r#""io.modelcontextprotocol/related-task":{"taskId":"t1"}"#;
+    let ping = |meta: &str| request("ping", &format!(r#""_meta":{{{meta}}}"#));
+    ada.passes(ping(related));
+    bot.passes(ping(r#""progressToken":1"#));
+    bot.is_denied(ping(related));
+    bot.is_denied(ping(&format!("{},{related}", related.replace("taskId", "other"))));
     // These are not the server's tasks.
     for method in ["notifications/tasks/status", "tickets/close"] {
         ada.passes(request(method, r#""taskId":"t0""#));
