@@ -175,6 +175,22 @@ verifier_bytes() {
     CARGO_TARGET_DIR=$copy/target "$copy/cmtp-client/browser/build" --check
 }
 
+long_suite macos "the programs and the tests of cargo test compile for macOS; its fallbacks survive kills and power cuts on Linux"
+macos() {
+    local target=aarch64-apple-darwin tools=$CARGO_TARGET_DIR/zig/bin
+    tests/install zig
+    [ -d "$(rustc --print target-libdir --target $target)" ] || rustup target add $target
+    # Zig compiles the C libraries. Linking would need Apple's SDK.
+    CARGO_ZIGBUILD_PYTHON_PATH=$tools/python \
+        "$tools/cargo-zigbuild" clippy --locked --target $target --lib --bins --tests -- -D warnings
+    CMTP_TEST_PORTABLE=1 tests/run crash:: crash_log:: disk:: restore:: api::proofs::
+}
+
+long_suite delays "the default tests, while the node delays its log, async commits, checkpoints and reloads"
+delays() {
+    CMTP_TEST_DELAY_MS=150 tests/run
+}
+
 long_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
 fuel() {
     tests/install contracts
