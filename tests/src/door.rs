@@ -174,3 +174,11 @@ impl ApiDoor {
         child.wait().expect("the door is a child process")
     }
 }
+
+impl Drop for ApiDoor {
+    fn drop(&mut self) {
+        if let Kind::Process(child) = &mut self.kind {
+            self.capture.drain(child);
+        }
+    }
+}

@@ -398,6 +398,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        self.child().iter_mut().for_each(|child| self.capture.drain(child));
         self.kill();
     }
 }

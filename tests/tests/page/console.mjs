@@ -111,7 +111,9 @@ const scenarios = {
 
     await user.click("#apis a:last-child");
     await filter({ period: "" });
-    await user.shows("Asked for a search orders · user=api_key/acme · search=a-4711", "#calls ol");
+    // On a slow machine, a search takes further requests.
+    const search = await user.shows("search=a-4711", "#calls ol");
+    assert.match(search, /Asked for a search (\(and \d+ further requests?\) )?orders · user=api_key\/acme · search=a-4711/);
     await filter({ text: wanted["cmtp-message-id"] });
     assert.ok((await user.shows("Asked for a call orders · user=api_key/acme", "#calls ol")).includes("console/owner"));
 

@@ -44,10 +44,12 @@ fn a_rehearsal_serves_calls_but_no_evidence() {
         let response = copy.send(&call);
         assert!(response.status() == 403 && response.text().contains(NO_PROOFS), "{response}");
     }
-    let logs = fs::read_dir(data.join("log")).unwrap();
-    let number = logs.filter_map(|it| it.unwrap().file_name().to_str()?.parse::<u32>().ok()).max();
-    let checkpoint = format!("/log/{}/checkpoint", number.unwrap());
-    until("the copy has a checkpoint", || data.join(&checkpoint[1..]).exists().then_some(()));
+    let checkpoint = until("the copy has a checkpoint", || {
+        let logs = fs::read_dir(data.join("log")).ok()?;
+        let numbers = logs.filter_map(|it| it.unwrap().file_name().to_str()?.parse::<u32>().ok());
+        let path = format!("/log/{}/checkpoint", numbers.max()?);
+        data.join(&path[1..]).exists().then_some(path)
+    });
     let status =
         |path: &str| Call::new(&format!("GET {path}")).try_to(&monitoring).unwrap().status();
     assert_eq!(["/healthz", &checkpoint].map(status), [200, 404]);

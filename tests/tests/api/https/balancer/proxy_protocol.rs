@@ -106,7 +106,8 @@ fn a_proxy_without_a_valid_header_gets_only_the_health_check() {
     for cause in ["it is malformed", "it has more than 4096 bytes", "it has not arrived"] {
         public.log_line(&["rejected the PROXY header from 127.0.0.1", cause]);
     }
-    assert!(public.scene.upstream.take().is_empty() && !public.log().contains("203.0.113.9"));
+    assert!(public.scene.upstream.take().is_empty());
+    public.assert_log_lacks("203.0.113.9");
 }
 
 #[test]
