@@ -177,7 +177,14 @@ impl Stream {
     #[track_caller]
     pub fn pass(&mut self, event: &str) {
         self.upstream.chunk(event);
-        assert_eq!(self.client.part().unwrap(), event.as_bytes());
+        // TCP may split a large event, and the node passes each part on.
+        let mut received = self.client.part().unwrap();
+        while received.len() < event.len() {
+            let part = self.client.part().unwrap();
+            assert!(!part.is_empty(), "the response ends within an event");
+            received.extend(part);
+        }
+        assert_eq!(received, event.as_bytes());
     }
 }
 
