@@ -1,6 +1,9 @@
 //! The JSON-RPC message in the body of a `POST`.
 
+use std::collections::BTreeMap;
+
 use cmtp_spec::{binding, limits};
+use serde::de::IgnoredAny;
 
 use crate::http::mcp::error::{Fault, McpError};
 use crate::http::mcp::json::{Object, string};
@@ -124,6 +127,9 @@ fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
 /// metadata differently, the result is an ID that no task has.
 fn related_task(params: &Object<'_>) -> Option<String> {
     let mut value = member(params, "_meta")?.to_owned();
+    // Other metadata may have any keys. The prefix ends before `s` and `k`, to which Go folds other letters.
+    let keys: BTreeMap<String, IgnoredAny> = serde_json::from_str(&value).ok()?;
+    keys.keys().find(|key| key.to_ascii_lowercase().contains("related-ta"))?;
     for name in [RELATED_TASK, "taskId"] {
         value = match Object::parse(&value) {
             Ok(object) => member(&object, name)?.to_owned(),

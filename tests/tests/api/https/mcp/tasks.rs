@@ -106,7 +106,9 @@ fn only_its_creator_can_ask_about_a_task() {
     let ping = |meta: &str| request("ping", &format!(r#""_meta":{{{meta}}}"#));
     ada.passes(ping(related));
     bot.passes(ping(r#""progressToken":1"#));
+    bot.passes(ping(r#""größe":1,"a":1,"A":2"#));
     bot.is_denied(ping(related));
+    bot.is_denied(ping(&related.replace("-task", "-taſk")));
     bot.is_denied(ping(&format!("{},{related}", related.replace("taskId", "other"))));
     // These are not the server's tasks.
     for method in ["notifications/tasks/status", "tickets/close"] {
