@@ -81,7 +81,7 @@ impl Shared {
     async fn retry(self: Arc<Self>, task: Digest, creator: Digest) {
         let _turn = self.retries.lock().await;
         while self.put(task, creator).await.is_err() {
-            sleep(ARCHIVE_TIMEOUT).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -117,4 +117,5 @@ fn row_key(task: &[u8; 32]) -> Vec<u8> {
 const TASKS: u8 = b'T';
 /// An outage of the storage delays a call by no more than this.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
 const RETRY_FOR: Duration = Duration::from_secs(3600);

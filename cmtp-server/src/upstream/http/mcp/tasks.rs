@@ -3,6 +3,7 @@
 //! The node checks the credentials, so the server itself would give a tool's result to any agent.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
@@ -67,19 +68,30 @@ impl Tasks {
 
     /// The tool has started, so its response passes even after an error.
     async fn record(&self, creation: &Creation, is_tool_call: bool, table: &TaskCreators) {
-        let task = mac(&self.route, &creation.id);
-        // A server may use an ID again for a tool call. Any other response may only mention another's task.
-        let may_replace = is_tool_call && !creation.has_content;
-        let recorded = match may_replace {
-            true => Ok(None),
-            false => table.get(task).await,
-        };
-        let stored = match recorded {
-            Ok(None) => table.record(task, mac(&self.caller, &creation.id)).await,
-            other => other.map(drop),
-        };
-        if let Err(error) = stored {
+        if let Err(error) = self.try_record(creation, is_tool_call, table).await {
             tracing::warn!(%error, "cannot store the creator of an MCP task, who may be denied its result");
+        }
+    }
+
+    async fn try_record(
+        &self,
+        creation: &Creation,
+        is_tool_call: bool,
+        table: &TaskCreators,
+    ) -> io::Result<()> {
+        let task = mac(&self.route, &creation.id);
+        let creator = mac(&self.caller, &creation.id);
+        if is_tool_call && !creation.has_content {
+            return table.record(task, creator).await;
+        }
+        // Any other response may be a new task with an old ID, or may only mention another user's task.
+        match table.get(task).await? {
+            None => table.record(task, creator).await,
+            Some(known) if known == creator || known == NOBODY => Ok(()),
+            Some(_other) => {
+                tracing::warn!("an MCP server gave the same task ID to two users; both are denied");
+                table.record(task, NOBODY).await
+            }
         }
     }
 }
@@ -88,5 +100,7 @@ fn mac(key: &hmac::Key, id: &str) -> Digest {
     Digest::of(hmac::sign(key, id.as_bytes()).as_ref())
 }
 
+/// The creator of a task that belongs to no user.
+const NOBODY: Digest = Digest([0; 32]);
 const NOT_YOURS: &str = "you have no task with this ID";
 const NO_LOOKUP: &str = "the node cannot find out whose task this is; try again";

@@ -43,6 +43,10 @@ pub(super) fn start() -> Call {
     request("tools/call", r#""name":"search","task":{}"#)
 }
 
+fn resume() -> Call {
+    Call::new("GET /mcp").header("last-event-id", "1")
+}
+
 pub(super) fn result_of(id: &str) -> Call {
     request("tasks/result", &format!(r#""taskId":"{id}""#))
 }
@@ -63,10 +67,6 @@ fn only_its_creator_can_ask_about_a_task() {
     let tools = Tools::new();
     let ada = tools.ada();
     let bot = tools.listener();
-    let permit =
-        ["policy", "allow", "--group", "api_key/agents", "shop/mcp/other/tickets/show", "--write"];
-    tools.public.scene.node.cmtpd(&permit).succeeded();
-    let resume = || Call::new("GET /mcp").header("last-event-id", "1");
     for (id, call, kind, body) in [
         ("t1", start(), JSON, creation("t1")),
         ("t2", start(), JSON, r#"{"id":7,"result":{"resultType":"task","taskId":"t2"}}"#.into()),
@@ -80,16 +80,9 @@ fn only_its_creator_can_ask_about_a_task() {
         // A tool's own output claims no task.
         let output = format!(r#"{{"result":{{"structuredContent":{{"taskId":"{id}"}}}}}}"#);
         assert_eq!(bot.responded(post(&tool_call("search", "")), JSON, &output), "gzip");
-        // Nor does a response that only mentions it.
-        for (call, kind, body) in [
-            (start(), JSON, format!(r#"{{"result":{{"taskId":"{id}"}}}}"#)),
-            (start(), JSON, format!(r#"{{"result":{{"content":[],"task":{{"taskId":"{id}"}}}}}}"#)),
-            (start(), JSON, in_metadata(id)),
-            (request("tickets/show", &format!(r#""taskId":"{id}""#)), JSON, creation(id)),
-            (resume(), EVENTS, format!("data: {}\n\n", creation(id))),
-        ] {
-            bot.responded(call, kind, &body);
-        }
+        bot.responded(start(), JSON, &format!(r#"{{"result":{{"taskId":"{id}"}}}}"#));
+        // Its creator may get the message again.
+        ada.responded(resume(), EVENTS, &format!("data: {}\n\n", creation(id)));
         ada.passes(result_of(id));
         bot.is_denied(result_of(id));
         bot.is_denied(request("tasks/get", &format!(r#""TASKID":"{id}""#)));
@@ -122,6 +115,34 @@ fn only_its_creator_can_ask_about_a_task() {
         way.passes(result_of("own"));
     });
     tools.public.scene.audit();
+}
+
+#[test]
+fn a_task_that_two_users_may_have_created_belongs_to_neither() {
+    // [MCP-14]
+    let tools = Tools::new();
+    let ada = tools.ada();
+    let bot = tools.listener();
+    let permit =
+        ["policy", "allow", "--group", "api_key/agents", "shop/mcp/other/tickets/show", "--write"];
+    tools.public.scene.node.cmtpd(&permit).succeeded();
+    for (call, kind, body) in [
+        (start(), JSON, r#"{"result":{"content":[],"task":{"taskId":"t1"}}}"#.to_owned()),
+        (start(), JSON, in_metadata("t1")),
+        (request("tickets/show", r#""taskId":"t1""#), JSON, creation("t1")),
+        (request("prompts/get", r#""name":"a","task":{}"#), JSON, creation("t1")),
+        (resume(), EVENTS, format!("data: {}\n\n", creation("t1"))),
+    ] {
+        ada.responded(start(), JSON, &creation("t1"));
+        ada.passes(result_of("t1"));
+        bot.responded(call, kind, &body);
+        // A further mention gives the task to nobody.
+        for way in [&ada, &bot] {
+            way.is_denied(result_of("t1"));
+            way.responded(start(), JSON, &in_metadata("t1"));
+            way.is_denied(result_of("t1"));
+        }
+    }
 }
 
 #[test]
