@@ -89,7 +89,7 @@ impl Tasks {
             None => table.record(task, creator).await,
             Some(known) if known == creator || known == NOBODY => Ok(()),
             Some(_other) => {
-                tracing::warn!("an MCP server gave the same task ID to two users; both are denied");
+                tracing::warn!("{CONTESTED}");
                 table.record(task, NOBODY).await
             }
         }
@@ -102,5 +102,7 @@ fn mac(key: &hmac::Key, id: &str) -> Digest {
 
 /// The creator of a task that belongs to no user.
 const NOBODY: Digest = Digest([0; 32]);
+const CONTESTED: &str = "an MCP server sent one task to two users, so both are denied; \
+                         check that its task IDs are random, and that each session has its own event store";
 const NOT_YOURS: &str = "you have no task with this ID";
 const NO_LOOKUP: &str = "the node cannot find out whose task this is; try again";
