@@ -3,10 +3,13 @@
 SOCKET = "A socket unit needs systemd as the first process."
 # The page, a text of the command, and the reason. A test can still run the other commands of the block.
 UNTESTED = [
-    ("../README.md", "cargo install", "It is a release build of the last commit, from scratch."),
+    ("../README.md", "cargo build --release", "It is a release build from scratch."),
+    ("../README.md", "install target/release", "It needs the release build."),
     ("../README.md", "cargo demo", "The console block of start/install.md runs it."),
     ("../README.md", "cargo test", "It is the tests."),
     ("../README.md", "tests/run", "It is the tests."),
+    ("start/install.md", "cargo build --release", "It is a release build from scratch."),
+    ("start/install.md", "install target/release", "It needs the release build."),
     ("start/install.md", "cargo install", "It is a release build of the last commit, from scratch."),
     ("guides/certificates.md", "--acme", "It needs Let's Encrypt."),
     ("guides/console.md", "--acme", "It needs Let's Encrypt."),
