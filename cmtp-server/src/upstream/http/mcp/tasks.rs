@@ -101,7 +101,7 @@ fn mac(key: &hmac::Key, id: &str) -> Digest {
 }
 
 /// The creator of a task that belongs to no user.
-const NOBODY: Digest = Digest([0; 32]);
+const NOBODY: Digest = Digest::ZERO;
 const CONTESTED: &str = "an MCP server sent one task to two users, so both are denied; \
                          check that its task IDs are random, and that each session has its own event store";
 const NOT_YOURS: &str = "you have no task with this ID";
