@@ -14,7 +14,7 @@ use super::upstream::HOLD;
 const PATIENT: &str = "timeout-ms = 600000\n";
 
 /// Returns the id of the request that the upstream has, as the door spells it.
-fn arrived_id(scene: &Scene) -> String {
+pub(super) fn arrived_id(scene: &Scene) -> String {
     let mut id = scene.upstream.take_one().id().to_owned();
     [20, 16, 12, 8].into_iter().for_each(|at| id.insert(at, '-'));
     id

@@ -11,6 +11,7 @@ use cmtp_tests::door::ApiDoor;
 use cmtp_tests::{Volume, signal};
 
 use super::client::Call;
+use super::departures::arrived_id;
 use super::message::PATIENCE;
 use super::scene::{SHOP, Scene};
 
@@ -78,6 +79,22 @@ fn two_doors_share_a_directory() {
     stream.pass("");
     ids.extend([stream.id, upload(&first, 1)]);
     scene.verify(ids.iter().map(|id| second.proof(id)));
+}
+
+#[test]
+fn a_proof_is_never_written_under_its_final_name() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&[]);
+    for bytes in [1, 300_000] {
+        let mut earlier = None;
+        let response = scene.exchange(&door, Call::new("POST /a"), |held| {
+            // Its reader would see whatever the door writes to a file with this name.
+            earlier = Some(File::create_new(door.proof(&arrived_id(&scene))).unwrap());
+            held.respond(200, &[], &vec![b'x'; bytes]);
+        });
+        assert_eq!(earlier.unwrap().metadata().unwrap().len(), 0);
+        scene.verify([door.proof(response.id())]);
+    }
 }
 
 #[test]

@@ -22,11 +22,20 @@ pub(crate) enum Attachment {
     KeyList,
     /// The link to the node's copy of such a proof.
     Link,
+    /// The proof itself while it is being written. A crash may leave it behind.
+    Unfinished,
 }
 
 impl Attachment {
-    const ALL: [Self; 6] =
-        [Self::PartialStamp, Self::Stamp, Self::Export, Self::Inclusion, Self::KeyList, Self::Link];
+    const ALL: [Self; 7] = [
+        Self::PartialStamp,
+        Self::Stamp,
+        Self::Export,
+        Self::Inclusion,
+        Self::KeyList,
+        Self::Link,
+        Self::Unfinished,
+    ];
 
     pub(crate) const fn stamp_of(file: &ProofFile) -> Self {
         if file.is_complete { Self::Stamp } else { Self::PartialStamp }
@@ -70,6 +79,7 @@ impl Attachment {
             Self::Inclusion => ".tlog-proof",
             Self::KeyList => ".key-list",
             Self::Link => ".link",
+            Self::Unfinished => ".tmp",
         }
     }
 }

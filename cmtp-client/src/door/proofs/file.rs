@@ -1,12 +1,14 @@
 //! The names and metadata of proof files.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use uuid::Uuid;
+
+use crate::door::proofs::attachment::Attachment;
 
 /// A number that stands for one user of a shared door, or 0 for a proof whose user is not known.
 pub(crate) type Owner = u64;
@@ -81,18 +83,26 @@ impl ProofFile {
 
     /// Creates or truncates the file, readable only by its owner.
     pub(super) fn create(&self, directory: &Path) -> io::Result<File> {
-        OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(self.path(directory))
+        create_private(&self.path(directory))
+    }
+
+    /// Writes the whole file. It gets its name only then, because other programs may read it at once.
+    pub(super) fn write(&self, directory: &Path, proof: &[u8]) -> io::Result<()> {
+        let unfinished = Attachment::Unfinished.path(directory, self.id);
+        let written = create_private(&unfinished).and_then(|mut file| file.write_all(proof));
+        written.and_then(|()| fs::rename(&unfinished, self.path(directory))).inspect_err(|_| {
+            let _missing = fs::remove_file(&unfinished);
+        })
     }
 
     /// Returns the disk space that the file uses, in bytes.
     pub(super) const fn space(&self) -> u64 {
         self.size.div_ceil(BLOCK) * BLOCK
     }
+}
+
+fn create_private(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// Returns the id in a file name, and whether the file is complete.

@@ -123,7 +123,7 @@ impl Log {
         while let Some((id, proof)) = next_record(&mut rest) {
             let file = ProofFile::new(id, proof.len() as u64, true);
             if !fs::read(file.path(directory)).is_ok_and(|stored| is_intact(stored, proof)) {
-                file.create(directory)?.write_all(proof)?;
+                file.write(directory, proof)?;
             }
             self.ids.push(id);
         }

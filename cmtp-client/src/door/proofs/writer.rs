@@ -1,6 +1,6 @@
 //! The thread that writes small proofs in batches.
 
-use std::io::{self, Write};
+use std::io;
 use std::iter;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -134,8 +134,7 @@ impl Worker {
         for ((job, file), result) in
             jobs.iter().zip(files).zip(results).filter(|(_, it)| it.is_ok())
         {
-            *result =
-                file.create(self.directory.path()).and_then(|mut it| it.write_all(&job.proof));
+            *result = file.write(self.directory.path(), &job.proof);
         }
         Ok(())
     }

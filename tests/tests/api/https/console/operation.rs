@@ -130,6 +130,9 @@ fn the_leader_serves_the_console_with_the_same_keys_and_cursors() {
     assert_eq!(older["path"], "/older");
     authentic(&cluster.did, get(second, &proof_of(older)));
     let summaries = cluster[second].data().join("summaries");
-    until("the new leader has a summary", || fs::read_dir(&summaries).ok()?.next()?.ok());
+    until("the new leader has a summary", || {
+        let mut files = fs::read_dir(&summaries).ok()?.flatten();
+        files.find(|it| it.file_name().to_str().unwrap().starts_with('0'))
+    });
     assert_eq!(json(second, "/shop/calls")["calls"].as_array().unwrap().len(), 8);
 }
