@@ -91,7 +91,7 @@ crate::registry! {
         PEERS = 18, "peers", "The node's peers, with their rights and policies; F is the digest of the JSON text that lists them.";
         PEER_KEYS = 19, "peer-keys", "The newest key list of a peer; F is its digest.";
         API_KEYS = 20, "api-keys", "API keys were added, changed or removed; F is the digest of the JSON text that lists them.";
-        TASK = 21, "task", "An MCP server has created a task for a caller; F is the digest of two MACs that identify both.";
+        TASK = 21, "task", "An MCP server has created a task for a caller, or gets a caller's first write; F is the digest of two MACs.";
     }
 }
 

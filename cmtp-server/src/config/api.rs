@@ -25,6 +25,8 @@ pub(crate) struct ApiSettings {
     pub(crate) reads: Vec<String>,
     /// Set for an MCP route.
     pub(crate) mcp: Option<McpEndpoint>,
+    /// Whether an MCP server gets the header with which a client resumes a stream.
+    pub(crate) resumes_mcp: bool,
     /// Secret headers besides those that are secret by their name.
     pub(crate) secrets: Vec<String>,
     /// Headers that are not secret, although their names look so.
@@ -191,6 +193,7 @@ impl ApiSettings {
             name: name.parse()?,
             reads,
             mcp: mcp::endpoint(entry)?,
+            resumes_mcp: entry.mcp_resume.unwrap_or(true),
             secrets,
             not_secret,
             has_own_host: is_external || entry.hosts.as_ref().is_some_and(Vec::is_empty),
@@ -237,6 +240,7 @@ impl ApiSettings {
         (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
         (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
         entry.mcp = self.mcp.as_ref().map(McpEndpoint::to_string);
+        entry.mcp_resume = (!self.resumes_mcp).then_some(false);
         entry.not_secret = list(&self.not_secret);
         entry.external = self.is_external.then_some(true);
         entry.auth = self.checks_credentials.then_some(Authenticator::Api);
@@ -264,6 +268,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
         ("reads", entry.reads.is_some()),
         ("mcp", entry.mcp.is_some()),
+        ("mcp-resume", entry.mcp_resume.is_some()),
         ("secrets", entry.secrets.is_some()),
         ("not-secret", entry.not_secret.is_some()),
         ("external", entry.external.is_some()),
@@ -522,6 +527,7 @@ mod tests {
             (format!("{SHOP}idle-ms = 1800001"), "30 minutes"),
             (format!("{SHOP}store-max = \"1G\""), "or \"all\""),
             (format!("{SHOP}health = \"up\""), "expected a path"),
+            (format!("{SHOP}mcp-resume = false"), "only a route with `mcp`"),
             (format!("{SHOP}tls = {{ ca = \"a\" }}"), "only for https"),
             (with("http:", "https:") + "tls = { cert = \"a\" }", "both cert and key"),
             (with("http:", "https:") + "tls = { server-name = \"a b\" }", "expected a host name"),

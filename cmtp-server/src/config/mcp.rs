@@ -10,6 +10,9 @@ use super::{Config, Destination, HttpRoute, HttpRouteError};
 /// Returns the endpoint of an MCP route.
 pub(super) fn endpoint(entry: &RouteEntry) -> Result<Option<McpEndpoint>, HttpRouteError> {
     let invalid = |key, expected| Err(HttpRouteError::ApiKey { key, expected });
+    if entry.mcp.is_none() && entry.mcp_resume.is_some() {
+        return invalid("mcp-resume", "only a route with `mcp` has this key");
+    }
     let Some(text) = &entry.mcp else { return Ok(None) };
     // [MCP-1] An MCP route MUST NOT list `reads`, or take duplex calls.
     if entry.reads.is_some() {

@@ -54,6 +54,11 @@ impl TaskCreators {
         })
     }
 
+    /// Returns whether the node's own journal has an entry for `task`.
+    pub(crate) fn has_own(&self, task: Digest) -> io::Result<bool> {
+        Ok(self.index.get(&row_key(&task.0))?.is_some())
+    }
+
     /// Returns the last creator of `task`.
     pub(crate) async fn get(&self, task: Digest) -> io::Result<Option<Digest>> {
         let shared = match self.shared.get() {

@@ -286,6 +286,9 @@ impl HttpService {
         }
         let mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
+                if self.api().is_some_and(|it| !it.resumes_mcp) {
+                    mcp::remove_last_event(&mut headers);
+                }
                 let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
                 let knows_caller =
                     request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);

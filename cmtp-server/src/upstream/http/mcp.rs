@@ -1,6 +1,8 @@
 //! The node's own reading of a call to an MCP route. See `cmtp-spec/spec/41-mcp.md`.
 
 mod creation;
+mod events;
+mod resumed;
 mod session;
 mod tasks;
 mod turn;
@@ -11,7 +13,7 @@ use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::http::{McpCall, McpEndpoint, McpError, McpHead, with_hyphens};
 use cmtp_spec::remedies;
-use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
 
 use crate::refusal::Refusal;
@@ -19,6 +21,7 @@ use crate::service::Reply;
 use crate::service::plan::BodyCheck;
 use crate::storage::task_creators::TaskCreators;
 use crate::upstream::fields::bad;
+use crate::upstream::http::mcp::resumed::stop_at_tool_result;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
 pub(super) use crate::upstream::http::mcp::tasks::Tasks;
@@ -46,6 +49,10 @@ pub(super) struct InSession {
     tasks: Option<Tasks>,
     /// Whether the response may create a task.
     may_create: bool,
+    /// Whether the request resumes a stream.
+    resumes: bool,
+    /// Whether a tool's result in the response would be another user's.
+    stops_results: bool,
 }
 
 impl McpCheck {
@@ -84,9 +91,9 @@ impl McpCheck {
     ) -> Result<InSession, Refusal> {
         let session = owner.check(headers)?;
         self.binds_tasks = tasks.is_some();
+        let resumes = headers.keys().any(is_last_event);
         // [MCP-14] A client asks for a task, or declares that it takes one, in the request.
-        let expects_task = self.binds_tasks
-            && (headers.contains_key(LAST_EVENT) || memmem::find(body, b"task").is_some());
+        let expects_task = self.binds_tasks && (resumes || memmem::find(body, b"task").is_some());
         if expects_task {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
@@ -97,6 +104,8 @@ impl McpCheck {
             turn: None,
             tasks,
             may_create: expects_task || self.is_write,
+            resumes,
+            stops_results: false,
         })
     }
 
@@ -129,6 +138,13 @@ impl InSession {
         let call = self.call.get().ok_or_else(|| Refusal::internal("the MCP message is unread"))?;
         if let Some(tasks) = &self.tasks {
             tasks.check(call.tasks(), table).await?;
+            if call.is_write() && call.id().is_some() {
+                tasks.record_write(table).await;
+            } else if self.resumes {
+                self.stops_results = !tasks.has_written(table).await?;
+                // [MCP-17] A replayed task could be another user's, and would lead to its result.
+                self.may_create = !self.stops_results;
+            }
         }
         if let Some((session, id)) = self.session.zip(call.id()) {
             self.turn = Some(Turn::wait(session, id).await?);
@@ -141,19 +157,35 @@ impl InSession {
         self.owner.bind(headers);
     }
 
-    /// Watches `reply` for a new task, and lets the next request with the same ID follow its end.
+    /// Watches `reply` for a new task or a stray result, and lets the next request with the same ID follow its end.
     pub(super) async fn end_with(
         self,
-        reply: &mut Result<Reply, Refusal>,
+        reply: Result<Reply, Refusal>,
         table: &Arc<TaskCreators>,
-    ) {
-        if let (Some(tasks), Ok(reply), true) = (self.tasks, &mut *reply, self.may_create) {
+    ) -> Result<Reply, Refusal> {
+        let mut reply = match reply {
+            Ok(reply) if self.stops_results && has_events(&reply) => stop_at_tool_result(reply),
+            other => other,
+        };
+        if let (Some(tasks), Ok(reply), true) = (self.tasks, &mut reply, self.may_create) {
             tasks.watch(reply, self.call.get().is_some_and(McpCall::is_tool_call), table).await;
         }
         if let Some(turn) = self.turn {
-            turn.end_with(reply);
+            turn.end_with(&mut reply);
         }
+        reply
     }
+}
+
+/// [MCP-18] Makes a request open a new stream, in place of resuming one.
+pub(super) fn remove_last_event(headers: &mut HeaderMap) {
+    for name in Vec::from_iter(headers.keys().filter(|it| is_last_event(it)).cloned()) {
+        headers.remove(name);
+    }
+}
+
+fn is_last_event(name: &HeaderName) -> bool {
+    with_hyphens(name.as_str()) == LAST_EVENT
 }
 
 fn has_events(reply: &Reply) -> bool {

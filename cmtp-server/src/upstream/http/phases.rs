@@ -98,7 +98,7 @@ impl HttpRequest<'_> {
                 Err(failure) => Err(failure.refusal(!info.is_write)),
             };
         if let Some(mcp) = self.mcp.take() {
-            Box::pin(mcp.end_with(&mut reply, tasks)).await;
+            reply = Box::pin(mcp.end_with(reply, tasks)).await;
         }
         self.explain(reply)
     }

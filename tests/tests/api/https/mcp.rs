@@ -5,6 +5,7 @@ mod calls;
 mod operation;
 mod parsers;
 mod policies;
+mod resumed;
 mod sessions;
 mod tasks;
 

@@ -6,13 +6,14 @@ use memchr::memmem;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use crate::upstream::http::mcp::events::{EventEnds, message};
+
 /// A reader of a JSON body or of server-sent events.
 pub(super) struct CreationReader {
     has_events: bool,
     /// The first bytes of the body, or of the current event.
     text: Vec<u8>,
-    /// Whether the current line has anything but a carriage return.
-    is_in_line: bool,
+    ends: EventEnds,
 }
 
 /// A task that a message creates.
@@ -52,32 +53,26 @@ struct Task {
 }
 
 impl CreationReader {
-    pub(super) const fn new(has_events: bool) -> Self {
-        Self { has_events, text: Vec::new(), is_in_line: false }
+    pub(super) fn new(has_events: bool) -> Self {
+        Self { has_events, text: Vec::new(), ends: EventEnds::default() }
     }
 
     /// Returns a task if `bytes` end the message that creates it.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Option<Creation> {
         if !self.has_events {
             let may_end = self.text.len() < TEXT_MAX && bytes.trim_ascii_end().ends_with(b"}");
-            self.append(bytes);
+            append(&mut self.text, bytes);
             return may_end.then(|| created(&self.text))?;
         }
-        bytes.split_inclusive(|it| *it == b'\n').find_map(|part| {
-            self.append(part);
-            self.is_in_line |= part.iter().any(|it| !b"\r\n".contains(it));
-            if !part.ends_with(b"\n") || mem::take(&mut self.is_in_line) {
-                return None;
-            }
-            let event = mem::take(&mut self.text);
-            let data = event.split(|it| *it == b'\n').filter_map(|it| it.strip_prefix(b"data:"));
-            created(&Vec::from_iter(data).concat())
+        self.ends.split(bytes).find_map(|(part, ends_event)| {
+            append(&mut self.text, part);
+            ends_event.then(|| created(&message(&mem::take(&mut self.text))))?
         })
     }
+}
 
-    fn append(&mut self, bytes: &[u8]) {
-        self.text.extend_from_slice(&bytes[..bytes.len().min(TEXT_MAX - self.text.len())]);
-    }
+fn append(text: &mut Vec<u8>, bytes: &[u8]) {
+    text.extend_from_slice(&bytes[..bytes.len().min(TEXT_MAX - text.len())]);
 }
 
 fn created(message: &[u8]) -> Option<Creation> {
@@ -108,6 +103,7 @@ mod tests {
             (false, r#"{"result":{"taskId":"t1"}}"#.to_owned(), false),
             (true, format!("event: message\r\ndata: {creation}\r\n\r\n"), true),
             (true, format!("id: 1\ndata:\n\ndata: {status}\n\ndata:{creation}\n\n"), true),
+            (true, format!("data: {status}\r\rdata: {creation}\r\r"), true),
             (true, format!("data: {long}\n\ndata: {creation}\n\n"), true),
             (true, format!("data: {}\n\n", creation.replace(',', ",\ndata: ")), true),
             (true, format!("data: {output}\n\n: {creation}\n\n"), false),

@@ -31,13 +31,34 @@ impl Tasks {
             match table.get(mac(&self.route, id)).await {
                 Ok(creator) if creator == Some(mac(&self.caller, id)) => {}
                 Ok(_other) => return Err(Refusal::forbidden(NOT_YOURS).without_effect()),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot look up the creator of an MCP task");
-                    return Err(Refusal::unavailable(NO_LOOKUP).without_effect().after(1));
-                }
+                Err(error) => return Err(failed_lookup(&error)),
             }
         }
         Ok(())
+    }
+
+    /// [MCP-16] Records that the caller may get a tool's result. After an error, the call still runs.
+    pub(super) async fn record_write(&self, table: &TaskCreators) {
+        let name = self.writer();
+        if !table.has_own(name).unwrap_or(false)
+            && let Err(error) = table.record(name, name).await
+        {
+            tracing::warn!(%error, "cannot store the first call of an MCP user, who may be unable to resume it");
+        }
+    }
+
+    /// [MCP-16] Returns whether the caller has ever sent a write, such as a tool call.
+    pub(super) async fn has_written(&self, table: &TaskCreators) -> Result<bool, Refusal> {
+        if table.has_own(self.writer()).unwrap_or(false) {
+            return Ok(true);
+        }
+        let entry = table.get(self.writer()).await;
+        entry.map(|it| it.is_some()).map_err(|error| failed_lookup(&error))
+    }
+
+    /// Returns the name of the entry for the caller's first write. No task has it, because the key differs.
+    fn writer(&self) -> Digest {
+        mac(&self.caller, "")
     }
 
     /// [MCP-14] Records the task that `reply` creates, before the caller learns of it.
@@ -96,6 +117,11 @@ impl Tasks {
     }
 }
 
+fn failed_lookup(error: &io::Error) -> Refusal {
+    tracing::warn!(%error, "cannot look up the owner of an MCP task or stream");
+    Refusal::unavailable(NO_LOOKUP).without_effect().after(1)
+}
+
 fn mac(key: &hmac::Key, id: &str) -> Digest {
     Digest::of(hmac::sign(key, id.as_bytes()).as_ref())
 }
@@ -105,4 +131,4 @@ const NOBODY: Digest = Digest::ZERO;
 const CONTESTED: &str = "an MCP server sent one task to two users, so both are denied; \
                          check that its task IDs are random, and that each session has its own event store";
 const NOT_YOURS: &str = "you have no task with this ID";
-const NO_LOOKUP: &str = "the node cannot find out whose task this is; try again";
+const NO_LOOKUP: &str = "the node cannot find out whose task or stream this is; try again";

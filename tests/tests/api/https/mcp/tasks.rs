@@ -7,7 +7,7 @@ use cmtp_tests::OutputExt;
 use super::{JSON, Tools, Way, post, rpc_error, tool_call};
 use crate::api::client::Call;
 
-const EVENTS: (&str, &str) = ("content-type", "text/event-stream");
+pub(super) const EVENTS: (&str, &str) = ("content-type", "text/event-stream");
 
 impl Tools {
     pub(super) fn ada(&self) -> Way<'_> {
@@ -30,7 +30,7 @@ impl Way<'_> {
     }
 
     #[track_caller]
-    fn is_denied(&self, call: Call) {
+    pub(super) fn is_denied(&self, call: Call) {
         assert!(rpc_error(&self.stopped(call, 200), -32003).contains("no task with this ID"));
     }
 }
@@ -43,7 +43,7 @@ pub(super) fn start() -> Call {
     request("tools/call", r#""name":"search","task":{}"#)
 }
 
-fn resume() -> Call {
+pub(super) fn resume() -> Call {
     Call::new("GET /mcp").header("last-event-id", "1")
 }
 
