@@ -11,6 +11,7 @@ pub(crate) mod cors;
 pub(crate) mod credentials;
 pub(crate) mod forwarded;
 mod headers;
+pub(crate) mod key_headers;
 pub(crate) mod limits;
 pub(crate) mod metadata;
 pub(crate) mod metered;

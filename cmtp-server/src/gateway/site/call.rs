@@ -21,6 +21,7 @@ use crate::gateway::users::caching::{
 };
 use crate::gateway::users::credentials::{Identity, X_API_KEY, lapse_problem, unauthorized};
 use crate::gateway::users::forwarded::Client;
+use crate::gateway::users::key_headers::KeyHeader;
 use crate::gateway::users::limits::{Party, Permit};
 use crate::gateway::users::metered::{Metered, Role};
 use crate::gateway::users::proof_request::requested_proof;
@@ -69,6 +70,7 @@ impl Site {
         let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
+        let key_header = request.extensions_mut().remove::<KeyHeader>();
         let uri = is_anonymous.then(|| request.uri().clone());
         let journal = self.proofs.as_journal();
         let result = match (requested_proof(&request).map(str::to_owned), journal) {
@@ -109,6 +111,9 @@ impl Site {
                 }
             }
             None => self.add_private_link(&mut response, &method, &owner, is_grpc, has_secret),
+        }
+        if let Some(KeyHeader(name)) = key_header {
+            response.headers_mut().append(header::VARY, name.into());
         }
         // [INL-3] A shared cache must not give a plain response to a caller who asks for a proof.
         if is_anonymous && journal.is_some() && might_be_shared(&method, response.headers()) {

@@ -7,10 +7,11 @@ use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
 use cmtp_client::door::{IdentifiedUser, end_to_end};
 use cmtp_codec::Digest;
-use cmtp_codec::http::{is_dropped, is_listed_not_secret, is_reserved, is_secret, with_hyphens};
+use cmtp_codec::http::{is_dropped, is_listed_not_secret, is_reserved, is_secret};
 use quick_cache::sync::Cache;
 
 use crate::gateway::users::caching::{might_be_shared, might_be_shared_if_authorized};
+use crate::gateway::users::key_headers::{is_csrf, is_key_header};
 
 /// The hash of the header with a request's credential. It never leaves the process, because it would
 /// confirm a guessed password.
@@ -113,20 +114,12 @@ impl RecentUsers {
 
 /// [DOR-33] Returns the header with the credential, given the sorted names of the secret headers.
 fn credential_among<'a>(names: &[&'a str], lists: &HeaderLists) -> Option<&'a str> {
-    let is_other = |name: &str| {
-        ["api-key", "apikey", "-token"].iter().any(|end| with_hyphens(name).ends_with(end))
-            && !is_csrf(name)
-            && !is_reserved(name)
-            && !is_dropped(name, &lists.trusted)
-    };
+    let is_other =
+        |name: &str| is_key_header(name) && !is_reserved(name) && !is_dropped(name, &lists.trusted);
     let find = |is_it: &dyn Fn(&str) -> bool| names.iter().copied().find(|name| is_it(name));
     find(&|it| it == "authorization")
         .or_else(|| find(&|it| it == "x-api-key"))
         .or_else(|| find(&is_other))
-}
-
-fn is_csrf(name: &str) -> bool {
-    name.contains("csrf") || name.contains("xsrf")
 }
 
 fn digest_of(headers: &HeaderMap, names: &[&str]) -> Digest {

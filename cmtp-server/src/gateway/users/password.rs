@@ -13,6 +13,7 @@ use crate::config::ApiKey;
 use crate::gateway::users::cors::{Cors, is_cross_site};
 use crate::gateway::users::credentials::{X_API_KEY, has_bearer};
 use crate::gateway::users::headers::remove_values;
+use crate::gateway::users::key_headers::provider_keys;
 use crate::gateway::users::proof_request::{is_followed_link, requested_proof};
 
 /// The paths for which a browser sends a password that it was given at one of them.
@@ -29,7 +30,9 @@ impl Realm {
     pub(crate) fn of(request: &Request) -> Option<Self> {
         let headers = request.headers();
         let is_key = |value: &HeaderValue| value.as_bytes().starts_with(ApiKey::PREFIX.as_bytes());
-        if has_bearer(headers) || headers.get_all(X_API_KEY).iter().any(is_key) {
+        let has_key = headers.get_all(X_API_KEY).iter().any(is_key)
+            || provider_keys(headers).next().is_some();
+        if has_bearer(headers) || has_key {
             return None;
         }
         let is_from_page = headers.get(SEC_FETCH_MODE).is_some_and(|mode| mode != "navigate");

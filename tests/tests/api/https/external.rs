@@ -61,6 +61,45 @@ fn verified(scene: &Scene, file: &Path) -> (String, Value) {
 const HOST: &str = "shop.example";
 
 #[test]
+fn an_sdk_sends_the_nodes_key_in_the_header_of_its_provider() {
+    // [DOR-44]
+    let public = Public::hosted("external = true");
+    let key = public.key.as_str();
+    let unknown = format!("cmtp_{}", "a".repeat(key.len() - 5));
+    let with_key = |name, key| Call::new("GET /").header("host", HOST).header(name, key);
+    for name in ["x-goog-api-key", "api-key", "apikey", "x-auth-token", "x_api_key"] {
+        // Azure's SDK may send the key twice.
+        for call in [with_key(name, key), public.hosted_call("GET /").header(name, key)] {
+            let response = public.send(&call);
+            assert!(
+                response.status() == 200 && response.values("vary").contains(&name),
+                "{response}"
+            );
+            assert!(!public.scene.upstream.take_one().to_string().contains(key), "{name}");
+        }
+        let response = public.send(&with_key(name, &unknown));
+        assert!(
+            response.status() == 401 && response.text().contains("does not know"),
+            "{response}"
+        );
+        // The provider may be another node.
+        assert_eq!(public.send(&public.hosted_call("GET /").header(name, &unknown)).status(), 200);
+        assert_eq!(public.scene.upstream.take_one().header(name), unknown);
+    }
+    let other = super::add_key(&public.scene.node, &["bob"]);
+    let inline = format!("inline; nonce={}", "0".repeat(32));
+    for call in [
+        with_key("x-csrf-token", key),
+        with_key("x-note", key),
+        with_key("api-key", key).header("x-api-key", &other),
+        with_key("api-key", key).header("cmtp-proof", &inline),
+    ] {
+        assert_eq!(public.send(&call).status(), 401, "{}", call.0);
+    }
+    assert!(public.scene.upstream.take().is_empty() && !public.scene.journal_has(key));
+}
+
+#[test]
 fn the_provider_learns_nothing_about_the_caller() {
     // [HTP-47]
     let public = Public::hosted("external = true");
