@@ -45,7 +45,7 @@ use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-pub(crate) use crate::config::api::{ApiSettings, IdempotencyKey, StoreMax, api_of};
+pub(crate) use crate::config::api::{ApiSettings, ClientAddress, IdempotencyKey, StoreMax, api_of};
 pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi};
 pub use crate::config::archive::{ArchiveSettings, FleetSettings};
 use crate::config::archive::{ArchiveTable, FleetTable};

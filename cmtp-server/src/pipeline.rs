@@ -280,6 +280,7 @@ impl Pipeline {
             secrets,
             is_first_attempt,
             input,
+            listener_client: outlet.in_node().map(|it| it.sender.address),
             started: Instant::now(),
             has_dispatched: false,
             record: AccessRecord::default(),

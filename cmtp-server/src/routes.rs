@@ -20,8 +20,8 @@ use crate::builtin::evidence::proofs::Proofs;
 use crate::builtin::looks::Looks;
 use crate::builtin::state::{State, is_below};
 use crate::config::{
-    Bus, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig, StoreMax,
-    WithheldPaths, api_of, read_spelling, spelled,
+    Bus, ClientAddress, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig,
+    StoreMax, WithheldPaths, api_of, read_spelling, spelled,
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
@@ -450,7 +450,8 @@ fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Rou
             secrets: api.secrets.clone(),
             not_secret: api.not_secret.clone(),
             grpc: http.is_some(),
-            address: api.passes_address || http.is_some_and(|it| it.upstreams.is_sticky),
+            address: api.client_address == ClientAddress::Journalled
+                || http.is_some_and(|it| it.upstreams.is_sticky),
             cancel: Some(!api.finishes_writes),
             cors: api.handles_cors,
             signatures: !is_signed,

@@ -45,8 +45,7 @@ pub(crate) struct ApiSettings {
     pub(crate) public: Vec<String>,
     /// The limits of some of the HTTPS listener's users. The first rule that matches applies.
     pub(crate) limits: Vec<LimitRule>,
-    /// Whether the service gets the client's address.
-    pub(crate) passes_address: bool,
+    pub(crate) client_address: ClientAddress,
     /// Whether doors leave requests from other sites' pages to the service.
     pub(crate) handles_cors: bool,
     /// Whether a write continues after its client has left.
@@ -80,6 +79,27 @@ pub(crate) enum StoreMax {
 pub(super) enum Authenticator {
     Node,
     Api,
+}
+
+/// The callers whose address the service gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientAddress {
+    Hidden,
+    /// Those of the HTTPS listener, outside the layers.
+    OfListener,
+    /// All. A door's user has the address in the origin.
+    Journalled,
+}
+
+impl ClientAddress {
+    fn of(entry: &RouteEntry) -> Self {
+        let guards_itself = entry.auth == Some(Authenticator::Api) && entry.external != Some(true);
+        match entry.client_address {
+            Some(true) => Self::Journalled,
+            None if guards_itself => Self::OfListener,
+            _ => Self::Hidden,
+        }
+    }
 }
 
 /// The handling of the header `idempotency-key`.
@@ -203,7 +223,7 @@ impl ApiSettings {
             audience: entry.audience.as_ref().map(|it| it.trim().to_owned()),
             public,
             limits: entry.limit.iter().flatten().map(LimitRule::normalized).collect(),
-            passes_address: entry.client_address.unwrap_or(false),
+            client_address: ClientAddress::of(entry),
             handles_cors: entry.cors.unwrap_or(false),
             finishes_writes: entry.finish_writes.unwrap_or(false),
             idempotency_key: entry
@@ -248,7 +268,11 @@ impl ApiSettings {
         entry.audience.clone_from(&self.audience);
         entry.public = list(&self.public);
         entry.limit = (!self.limits.is_empty()).then(|| self.limits.clone());
-        entry.client_address = self.passes_address.then_some(true);
+        entry.client_address = match self.client_address {
+            ClientAddress::Journalled => Some(true),
+            ClientAddress::Hidden if self.checks_credentials && !self.is_external => Some(false),
+            ClientAddress::Hidden | ClientAddress::OfListener => None,
+        };
         entry.cors = self.handles_cors.then_some(true);
         entry.finish_writes = self.finishes_writes.then_some(true);
         entry.idempotency_key =
@@ -517,6 +541,17 @@ mod tests {
         assert_eq!(again.routes[0].to, config.routes[0].to);
         let (http, api) = http_api_of(&again.routes[0]).unwrap();
         assert_eq!((http.servers.len(), &api.secrets[..]), (2, &["x-pin".to_owned()][..]));
+    }
+
+    #[test]
+    fn the_choice_of_addresses_survives_serialization() {
+        for auth in ["", "auth = 'api'", "auth = 'api'\nexternal = true"] {
+            for key in ["", "client-address = false"] {
+                let config = Config::from_toml(&format!("{SHOP}{auth}\n{key}")).unwrap();
+                let again = Config::from_toml(&config.to_toml()).unwrap();
+                assert_eq!(again.routes[0].to, config.routes[0].to, "{auth} {key}");
+            }
+        }
     }
 
     #[test]

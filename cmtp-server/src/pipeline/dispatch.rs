@@ -87,6 +87,7 @@ impl<'a> Exchange<'a, '_> {
             login_user: admitted.policy_caller.user(),
             address: self.credentials.peer.is_none().then_some(self.credentials.address),
             is_in_node: self.credentials.is_in_node,
+            listener_client: self.listener_client,
             names: &live.names.configured,
             issuers: &live.issuers,
         })?;

@@ -1,5 +1,6 @@
 //! One exchange, from a complete request to the sealed response: `cmtp-spec/spec/07-processes.md`.
 
+use std::net::IpAddr;
 use std::time::Instant;
 
 use cmtp_base::entropy;
@@ -42,6 +43,8 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) is_first_attempt: bool,
     /// Set for a duplex call.
     pub(super) input: Option<&'a InputReceiver>,
+    /// Set for a call of the HTTPS listener.
+    pub(super) listener_client: Option<IpAddr>,
     pub(super) response: ResponseBuilder<'a>,
     /// The time at which the request was complete.
     pub(super) started: Instant,

@@ -52,6 +52,7 @@ impl Pipeline {
             secrets,
             is_first_attempt,
             input: None,
+            listener_client: None,
             started,
             has_dispatched: false,
             record: AccessRecord::default(),

@@ -103,6 +103,8 @@ pub(crate) struct Request<'a> {
     pub(crate) address: Option<IpAddr>,
     /// Whether the caller is the node's own HTTPS listener.
     pub(crate) is_in_node: bool,
+    /// The address of that listener's client. It is in no layer.
+    pub(crate) listener_client: Option<IpAddr>,
     pub(crate) names: &'a ConfiguredNames,
     pub(crate) issuers: &'a Issuers,
 }

@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 
 pub(crate) use self::values::SkippedValues;
-use crate::config::{ApiSettings, IdempotencyKey};
+use crate::config::{ApiSettings, ClientAddress, IdempotencyKey};
 use crate::refusal::{Refusal, upload_too_large};
 use crate::service::plan::{Bodies, Handling, OnStop, Request};
 use crate::upstream::api::identified::UserHeader;
@@ -137,7 +137,7 @@ impl Api {
             // [CLM-1] The node does not decompress a body.
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
-        self.pass_address(headers, address);
+        self.pass_address(headers, request, address);
         Ok(())
     }
 
@@ -187,15 +187,21 @@ impl Api {
     }
 
     /// [HTP-39] Tells the service the client's address, if the route asks for it.
-    fn pass_address(&self, headers: &mut HeaderMap, address: Option<IpAddr>) {
-        if !self.settings.passes_address {
-            return;
-        }
+    fn pass_address(&self, headers: &mut HeaderMap, request: &Request<'_>, named: Option<IpAddr>) {
+        let value = |address: Option<IpAddr>| HeaderValue::try_from(address?.to_string()).ok();
+        let address = match self.settings.client_address {
+            ClientAddress::Hidden => return,
+            ClientAddress::OfListener => value(request.listener_client),
+            ClientAddress::Journalled => value(named),
+        };
         for name in ["x-forwarded-for", "x-real-ip"] {
-            match address.and_then(|it| HeaderValue::try_from(it.to_string()).ok()) {
-                Some(address) => headers.insert(name, address),
-                None => headers.remove(name),
-            };
+            // Without the setting, a route may still take `x-real-ip` from the operator's own proxy.
+            if self.settings.client_address == ClientAddress::Journalled {
+                headers.remove(name);
+            }
+            if let Some(address) = &address {
+                headers.entry(name).or_insert_with(|| address.clone());
+            }
         }
     }
 }

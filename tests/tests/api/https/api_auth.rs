@@ -1,5 +1,6 @@
 //! APIs that check their own credentials.
 
+mod address;
 mod erasure;
 mod limits;
 mod links;
