@@ -284,7 +284,7 @@ impl HttpService {
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;
         }
-        let mcp = match (&mut body_rule, &self.sessions) {
+        let mut mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
                 if self.api().is_some_and(|it| !it.resumes_mcp) {
                     mcp::remove_last_event(&mut headers);
@@ -320,6 +320,10 @@ impl HttpService {
             (Some(DoorUser::ANONYMOUS), Some(address)) => address.to_string().into_bytes(),
             (Some(user), _) => user.as_bytes().to_vec(),
             (None, _) => origin.actor.0.to_vec(),
+        });
+        let affinity = affinity.or_else(|| {
+            let of_session = mcp.as_mut()?.affinity(|| self.connections.next_affinity())?;
+            Some(vec![of_session])
         });
         // [ISS-26] The account with which the caller logged in, unless a door names a user.
         if let Some(user) = request.login_user.and_then(|it| HeaderValue::from_str(it).ok()) {

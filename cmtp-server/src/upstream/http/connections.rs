@@ -4,7 +4,7 @@ mod group;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cmtp_codec::Digest;
@@ -31,6 +31,8 @@ pub(super) struct Connections {
     pub(super) settings: UpstreamSettings,
     groups: Vec<Arc<Group>>,
     turn: AtomicUsize,
+    /// The affinity of the next session. It wraps around.
+    sessions: AtomicU8,
     slots: ResourcePool,
     /// [DOR-8] A door has the users of many addresses.
     door_slots: ResourcePool,
@@ -92,6 +94,7 @@ impl Connections {
             settings: route.upstreams.clone(),
             groups: groups.collect(),
             turn: AtomicUsize::new(0),
+            sessions: AtomicU8::new(0),
             slots: ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS),
             door_slots: ResourcePool::new(Kind::Service, limits::DOOR_STREAMS),
             duplex_slots: ResourcePool::new(Kind::Service, limits::DUPLEX_CONNECTIONS),
@@ -201,6 +204,12 @@ impl Connections {
             }
         }
         Err(last)
+    }
+
+    /// Returns an affinity for a new session, if there are several upstreams.
+    pub(super) fn next_affinity(&self) -> Option<u8> {
+        let is_needed = self.upstreams().len() > 1;
+        is_needed.then(|| self.sessions.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(super) fn are_all_failing(&self) -> bool {

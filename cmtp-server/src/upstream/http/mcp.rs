@@ -43,6 +43,9 @@ pub(super) struct McpCheck {
 pub(super) struct InSession {
     owner: Owner,
     session: Option<Digest>,
+    affinity: Option<u8>,
+    /// Whether the request opens a session.
+    is_opening: bool,
     call: Arc<OnceLock<McpCall>>,
     turn: Option<Turn>,
     /// Set if the server can't tell its callers apart.
@@ -99,7 +102,9 @@ impl McpCheck {
         }
         Ok(InSession {
             owner,
-            session,
+            affinity: session.as_ref().and_then(|it| it.affinity),
+            is_opening: session.is_none() && self.path.ends_with("/initialize") && !self.is_write,
+            session: session.map(|it| it.name),
             call: Arc::clone(&self.call),
             turn: None,
             tasks,
@@ -133,6 +138,14 @@ impl McpCheck {
 }
 
 impl InSession {
+    /// [MCP-19] Returns the number that selects the session's upstream. A new session gets that of `draw`.
+    pub(super) fn affinity(&mut self, draw: impl FnOnce() -> Option<u8>) -> Option<u8> {
+        if self.is_opening {
+            self.affinity = draw();
+        }
+        self.affinity
+    }
+
     /// Checks the tasks that the request is about, and waits until it may be sent.
     pub(super) async fn start(&mut self, table: &TaskCreators) -> Result<(), Refusal> {
         let call = self.call.get().ok_or_else(|| Refusal::internal("the MCP message is unread"))?;
@@ -154,7 +167,7 @@ impl InSession {
 
     /// Binds the session that the server's response names to the caller.
     pub(super) fn bind(&self, headers: &mut HeaderMap) {
-        self.owner.bind(headers);
+        self.owner.bind(headers, self.affinity);
     }
 
     /// Watches `reply` for a new task or a stray result, and lets the next request with the same ID follow its end.

@@ -20,6 +20,13 @@ pub(in crate::upstream::http) struct SessionKey(hmac::Key);
 /// One caller's access to the sessions of a route.
 pub(in crate::upstream::http) struct Owner(hmac::Key);
 
+/// A session that a request's sender owns.
+pub(super) struct Session {
+    pub(super) name: Digest,
+    /// [MCP-19] The number that selects its upstream, if the route had several when it was opened.
+    pub(super) affinity: Option<u8>,
+}
+
 impl SessionKey {
     /// The key is the same on all members of a cluster or a fleet, and after a restart.
     pub(in crate::upstream::http) fn new(keys: &NodeKeys, api: &ApiName) -> Self {
@@ -41,36 +48,52 @@ impl SessionKey {
 }
 
 impl Owner {
-    /// [MCP-11] Restores the server's own ID in a request. Returns a name for that session, if there is one.
-    pub(super) fn check(&self, headers: &mut HeaderMap) -> Result<Option<Digest>, Refusal> {
+    /// [MCP-11] Restores the server's own ID in a request. Returns that session, if there is one.
+    pub(super) fn check(&self, headers: &mut HeaderMap) -> Result<Option<Session>, Refusal> {
         let mut sent = headers.iter().filter(|(name, _)| with_hyphens(name.as_str()) == SESSION);
         let value = match (sent.next(), sent.next()) {
             (None, _) => return Ok(None),
             (Some((name, value)), None) if name == SESSION => value.as_bytes(),
             _ => return Err(bad("send mcp-session-id once, and in that spelling")),
         };
-        let id = value.len().checked_sub(SUFFIX_LENGTH).map(|length| &value[..length]);
-        let id = id.filter(|id| verify_slices_are_equal(&self.tagged(id), value).is_ok());
-        let id = id.and_then(|id| HeaderValue::from_bytes(id).ok());
-        let id = id.ok_or_else(|| Refusal::not_found(NOT_YOURS).without_effect())?;
-        let name = Digest::of(value);
+        let not_yours = || Refusal::not_found(NOT_YOURS).without_effect();
+        let (id, affinity) = self.untagged(value).ok_or_else(not_yours)?;
+        let name = Digest::of(&self.tagged(id, None));
+        let id = HeaderValue::from_bytes(id).map_err(|_never| not_yours())?;
         headers.insert(HeaderName::from_static(SESSION), id);
-        Ok(Some(name))
+        Ok(Some(Session { name, affinity }))
     }
 
     /// [MCP-11] Binds the session that a response names to this owner.
-    pub(super) fn bind(&self, headers: &mut HeaderMap) {
+    pub(super) fn bind(&self, headers: &mut HeaderMap, affinity: Option<u8>) {
         for (_, value) in headers.iter_mut().filter(|(name, _)| *name == SESSION) {
             // The suffix is printable, so the result is a valid value.
-            if let Ok(tagged) = HeaderValue::from_bytes(&self.tagged(value.as_bytes())) {
+            if let Ok(tagged) = HeaderValue::from_bytes(&self.tagged(value.as_bytes(), affinity)) {
                 *value = tagged;
             }
         }
     }
 
-    fn tagged(&self, id: &[u8]) -> Vec<u8> {
-        let tag = HEXLOWER.encode(&hmac::sign(&self.0, id).as_ref()[..TAG_BYTES]);
-        [id, b".", tag.as_bytes()].concat()
+    /// Appends a tag. An affinity takes the place of its first byte, and the rest covers that.
+    fn tagged(&self, id: &[u8], affinity: Option<u8>) -> Vec<u8> {
+        let tag = match affinity {
+            None => hmac::sign(&self.0, id).as_ref()[..TAG_BYTES].to_vec(),
+            Some(affinity) => {
+                // No ID has a zero byte.
+                let mac = hmac::sign(&self.0, &[&[0, affinity], id].concat());
+                [&[affinity], &mac.as_ref()[1..TAG_BYTES]].concat()
+            }
+        };
+        [id, b".", HEXLOWER.encode(&tag).as_bytes()].concat()
+    }
+
+    /// Returns the arguments from which [`Self::tagged`] makes `value`.
+    fn untagged<'a>(&self, value: &'a [u8]) -> Option<(&'a [u8], Option<u8>)> {
+        let (id, suffix) = value.split_at(value.len().checked_sub(SUFFIX_LENGTH)?);
+        let first = HEXLOWER.decode(&suffix[1..]).ok()?.first().copied();
+        let is_valid =
+            |it: &Option<u8>| verify_slices_are_equal(&self.tagged(id, *it), value).is_ok();
+        Some((id, [None, first].into_iter().find(is_valid)?))
     }
 }
 

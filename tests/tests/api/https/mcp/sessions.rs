@@ -2,9 +2,9 @@
 
 use cmtp_tests::witness::until;
 
-use super::{Tools, Way, message, post, tool_call};
+use super::{Tools, Way, config, message, post, tool_call};
 use crate::api::client::Call;
-use crate::api::upstream::HOLD;
+use crate::api::upstream::{HOLD, Upstream};
 
 const SESSION: &str = "mcp-session-id";
 
@@ -43,6 +43,41 @@ fn only_its_owner_can_use_a_session() {
     tools.public.scene.node.kill();
     tools.public.scene.node.restart();
     assert_eq!(tools.listener().send(ping(&own)).status(), 200);
+}
+
+#[test]
+fn a_session_stays_with_its_upstream() {
+    // [MCP-19]
+    let second = Upstream::start();
+    let urls = format!("[\"UPSTREAM\", \"{}\"]", second.url());
+    let mut tools = Tools::with_config(&config("").replace("\"UPSTREAM\"", &urls));
+    let arrivals =
+        |tools: &Tools| [&tools.public.scene.upstream, &second].map(|it| it.take().len());
+    // All sessions are on one upstream once in 2^23 runs.
+    let sessions = [(); 24].map(|()| {
+        let hello = tools.listener().signed_in(post(&message("initialize")).header(HOLD, "1"));
+        let sent = hello.send(&tools.public.door.address).unwrap();
+        let counts = until("it has arrived", || Some(arrivals(&tools)).filter(|it| *it != [0, 0]));
+        let upstream = if counts[0] == 1 { &tools.public.scene.upstream } else { &second };
+        upstream.held().respond(200, &[(SESSION, "s1"), ("connection", "close")], b"{}");
+        (sent.response().unwrap().head.header(SESSION).to_owned(), counts)
+    });
+    assert!(sessions.iter().any(|(_, counts)| *counts != sessions[0].1));
+    tools.public.scene.node.kill();
+    tools.public.scene.node.restart();
+    for (session, counts) in &sessions {
+        for call in [post(&tool_call("search", "")), Call::new("GET /mcp")] {
+            assert_eq!(tools.listener().send(call.header(SESSION, session)).status(), 200);
+            assert_eq!(arrivals(&tools), *counts);
+        }
+    }
+    let moved = format!("s1.ff{}", &sessions[0].0[5..]);
+    tools.listener().stopped(Call::new("GET /mcp").header(SESSION, &moved), 404);
+    // Requests without a session still take turns.
+    for _ in 0..4 {
+        tools.listener().send(post(&message("ping")));
+    }
+    assert_eq!(arrivals(&tools), [2, 2]);
 }
 
 #[test]
