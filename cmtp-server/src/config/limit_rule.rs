@@ -7,13 +7,15 @@ use cmtp_base::text;
 use cmtp_codec::http::{Attribution, DoorUser};
 use serde::{Deserialize, Serialize};
 
+use super::RequestRate;
+
 /// The limits of one user, or of each user in a group. An absent limit is that of `[https]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct LimitRule {
     group: Option<String>,
     user: Option<String>,
-    pub(crate) rate: Option<NonZeroU32>,
+    pub(crate) rate: Option<RequestRate>,
     pub(crate) concurrency: Option<NonZeroU32>,
     pub(crate) daily_bytes: Option<NonZeroU64>,
 }
@@ -100,7 +102,7 @@ mod tests {
         let text = format!(
             "{SHOP}[[route.limit]]\nuser = \"corp/jos\u{e9}\"\n\
              [[route.limit]]\ngroup = \"api_key/gold\"\nrate = 1\nconcurrency = 2\ndaily-bytes = 3\n\
-             [[route.limit]]\nuser = \"anonymous\"\nrate = 4\n"
+             [[route.limit]]\nuser = \"anonymous\"\nrate = \"4/hour\"\n"
         );
         let config = Config::from_toml(&text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
@@ -125,7 +127,10 @@ mod tests {
             ("limit = [{ user = 'api/acme' }]", "no caller is"),
             ("limit = [{ user = 'acme' }]", "number 1"),
             ("limit = [{ user = 'corp/a' }, { user = ' corp/a' }]", "number 2: an earlier table"),
-            ("limit = [{ user = 'corp/a', rate = 0 }]", "nonzero"),
+            ("limit = [{ user = 'corp/a', rate = 0 }]", "100/minute"),
+            ("limit = [{ user = 'corp/a', rate = '0/minute' }]", "100/minute"),
+            ("limit = [{ user = 'corp/a', rate = '5/week' }]", "100/minute"),
+            ("limit = [{ user = 'corp/a', rate = '5' }]", "100/minute"),
             ("limit = [{ user = 'corp/a', burst = 1 }]", "unknown field"),
             ("auth = 'api'\nlimit = [{ user = 'api_key/acme' }]", "with auth"),
             ("auth = 'api'\nlimit = [{ user = 'credential/00' }]", "with auth"),

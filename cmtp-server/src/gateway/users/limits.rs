@@ -22,7 +22,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::monotonic;
-use crate::config::LimitRule;
+use crate::config::{LimitRule, Period, RequestRate};
 use crate::gateway::users::limits::meter::Meter;
 use crate::gateway::users::limits::slots::Slots;
 use crate::gateway::users::queue::{Backlog, Full, Queue, RequestSize};
@@ -38,6 +38,8 @@ pub struct UserLimits {
     pub in_flight: NonZeroU32,
     /// Bytes of requests and responses a day. Default: 10 GiB.
     pub daily_bytes: NonZeroU64,
+    /// The period of `rate` in a plan that names one. Requests then never wait for the rate.
+    period: Option<Period>,
 }
 
 impl UserLimits {
@@ -47,29 +49,41 @@ impl UserLimits {
         in_flight: Option<NonZeroU32>,
         daily_bytes: Option<NonZeroU64>,
     ) -> Self {
-        Self::default().replaced(rate, in_flight, daily_bytes)
+        Self::default().replaced(rate.map(RequestRate::from), in_flight, daily_bytes)
     }
 
-    fn replaced(
+    pub(crate) fn replaced(
         self,
-        rate: Option<NonZeroU32>,
+        rate: Option<RequestRate>,
         in_flight: Option<NonZeroU32>,
         daily_bytes: Option<NonZeroU64>,
     ) -> Self {
+        let RequestRate { count, period } = rate.unwrap_or(self.whole_rate());
         Self {
-            rate: rate.unwrap_or(self.rate),
+            rate: count,
+            period,
             in_flight: in_flight.unwrap_or(self.in_flight),
             daily_bytes: daily_bytes.unwrap_or(self.daily_bytes),
         }
     }
 
+    const fn whole_rate(self) -> RequestRate {
+        RequestRate { count: self.rate, period: self.period }
+    }
+
+    /// Returns the rate for a whole day, because a [`Meter`] needs the same period for all limits.
     fn request_rate(self) -> Rate {
-        request_rate(self.rate)
+        let count = u64::from(self.rate.get());
+        let (burst, seconds) = match self.period {
+            Some(period) => (count, period.seconds),
+            None => (request_rate(self.rate).burst, 1),
+        };
+        Rate { burst, tokens: count * (DAY / seconds), period: DAY * SECOND }
     }
 
     fn byte_rate(self) -> Rate {
         let tokens = self.daily_bytes.get();
-        Rate { burst: tokens, tokens, period: 86_400 * SECOND }
+        Rate { burst: tokens, tokens, period: DAY * SECOND }
     }
 }
 
@@ -77,7 +91,7 @@ impl Default for UserLimits {
     fn default() -> Self {
         let count = |count| NonZeroU32::new(count).unwrap_or(NonZeroU32::MIN);
         let daily_bytes = NonZeroU64::new(10 << 30).unwrap_or(NonZeroU64::MIN);
-        Self { rate: count(50), in_flight: count(64), daily_bytes }
+        Self { rate: count(50), in_flight: count(64), daily_bytes, period: None }
     }
 }
 
@@ -274,7 +288,7 @@ impl Account {
         // ended. Only they use up more than half of a burst.
         let is_paced = self.pace.try_lock().is_err();
         match is_paced || usage.requests.used(monotonic()) > u64::from(limits.rate.get()) {
-            true => too_fast(limits.rate, Duration::ZERO),
+            true => too_fast(limits.whole_rate(), Duration::ZERO),
             false => too_many_at_once(limits),
         }
     }
@@ -298,9 +312,14 @@ impl Account {
 
     /// Charges one request whose head costs `bytes`, once the rate allows it.
     async fn wait_for_rate(&self, bytes: usize) -> Result<(), Problem> {
+        // [DOR-45] A client that gives up after a long wait cannot tell that its write has not run.
+        if self.limits().period.is_some() {
+            return self.take_request(bytes, Duration::ZERO).map(drop);
+        }
         let _turn = self.pace.lock().await;
         let available = self.usage.lock().requests.check(1, monotonic());
-        if let Err(wait) = available {
+        // The plan may have got a period while the request waited for its turn.
+        if let (Err(wait), None) = (available, self.limits().period) {
             sleep(wait).await;
         }
         // A gRPC reflection call may have taken the token meanwhile. The next request waits for the debt.
@@ -331,7 +350,7 @@ impl Account {
         let limits = usage.limits;
         usage.bytes.check(bytes as u64, now).map_err(|wait| no_bytes(limits, wait))?;
         let delay = usage.requests.take_within(now, delay_max);
-        let delay = delay.map_err(|wait| too_fast(limits.rate, wait))?;
+        let delay = delay.map_err(|wait| too_fast(limits.whole_rate(), wait))?;
         usage.bytes.charge(bytes as u64, now);
         Ok(delay)
     }
@@ -373,9 +392,8 @@ pub(crate) fn request_rate(rate: NonZeroU32) -> Rate {
     Rate { burst: 2 * tokens, tokens, period: SECOND }
 }
 
-pub(crate) fn too_fast(rate: NonZeroU32, wait: Duration) -> Problem {
-    too_many(format!("you exceed the limit of {rate} requests a second (rate)"), wait)
-        .with_word(ErrorWord::Rate)
+pub(crate) fn too_fast(rate: RequestRate, wait: Duration) -> Problem {
+    too_many(format!("you exceed the limit of {rate} (rate)"), wait).with_word(ErrorWord::Rate)
 }
 
 fn too_many_at_once(limits: UserLimits) -> Problem {
@@ -396,6 +414,8 @@ fn too_many(detail: String, wait: Duration) -> Problem {
     Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(wait.as_secs().saturating_add(1))
 }
 
+/// In seconds.
+const DAY: u64 = 86_400;
 const CROWDED: &str = "you exceed your limits, and too many other requests wait already";
 /// Longest time for which a request waits for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(300);

@@ -115,7 +115,7 @@ impl Stranger<'_> {
         let mut bucket = bucket.lock();
         bucket
             .take_within(request_rate(rate), monotonic(), delay_max)
-            .map_err(|wait| too_fast(rate, wait))
+            .map_err(|wait| too_fast(rate.into(), wait))
     }
 
     fn take_allowance(self, delay_max: Duration) -> Option<Duration> {

@@ -173,6 +173,27 @@ fn a_reload_gives_an_open_stream_the_limits_of_its_group() {
 }
 
 #[test]
+fn a_rate_with_a_period_rejects_at_once_and_outlasts_a_reload() {
+    // [DOR-45] [DOR-42]
+    let public = start("limit = [{ group = 'api_key/free', rate = '3/day' }]", "");
+    let write = with(&customer(&public.scene.node, "acme", "free"), "POST /");
+    let (sender, responses) = channel();
+    flood(&public, &write, 30, 0, &sender);
+    drop(sender);
+    let rejected = Vec::from_iter(responses.iter().filter(|(_, it)| it.status() != 200));
+    assert_eq!((rejected.len(), public.scene.upstream.take().len()), (27, 3));
+    for (_, response) in rejected {
+        assert_limit(&response, "3 requests per day (rate)");
+        let wait: u64 = response.header("retry-after").parse().unwrap();
+        assert!((28_000..=28_801).contains(&wait), "{wait}");
+    }
+    public.reload(|config| config.replace("3/day", "4/hour"));
+    assert_eq!(public.send(&write).status(), 200);
+    assert_limit(&public.send(&write), "4 requests per hour (rate)");
+    public.link(&public.call("POST /"));
+}
+
+#[test]
 fn a_full_queue_names_the_concurrency_of_the_plan() {
     // [DOR-42]
     let public = start("limit = [{ group = 'api_key/free', concurrency = 2 }]", "");
