@@ -55,7 +55,7 @@ pub struct HttpsSettings {
     pub stop_delay_ms: Option<u64>,
     /// Requests a second for each user.
     pub rate: Option<NonZeroU32>,
-    /// Requests and streams in flight for each user.
+    /// Requests in flight for each user, and again WebSockets and event streams.
     pub concurrency: Option<NonZeroU32>,
     /// Bytes that each user may transfer a day.
     pub daily_bytes: Option<NonZeroU64>,

@@ -141,6 +141,9 @@ impl Table {
         for api in config.public_apis() {
             let site = self.site(node, &api.name, |site| site);
             let mut settings = self.settings_of(current, &api.name);
+            if api.checks_credentials {
+                settings.limits.default = self.limits(UserLimits::for_addresses());
+            }
             settings.limits.rules.clone_from(&api.limits);
             site.authenticator.set_audience(api.audience.as_deref());
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
@@ -195,9 +198,9 @@ impl Table {
         self.issuers = Arc::new(issuers.unwrap_or_default());
     }
 
-    fn limits(&self) -> UserLimits {
+    fn limits(&self, defaults: UserLimits) -> UserLimits {
         let HttpsSettings { rate, concurrency, daily_bytes, .. } = self.settings;
-        UserLimits::with(rate, concurrency, daily_bytes)
+        defaults.replaced(rate.map(Into::into), concurrency, daily_bytes)
     }
 
     fn settings_of(&self, current: &Current, api: &ApiName) -> SiteSettings {
@@ -219,7 +222,7 @@ impl Table {
             },
             issuers: Arc::clone(&self.issuers),
             allows_anonymous: self.settings.anonymous,
-            limits: Plans { default: self.limits(), rules: Vec::new() },
+            limits: Plans { default: self.limits(UserLimits::default()), rules: Vec::new() },
             origins: self.settings.cors.clone(),
         }
     }
@@ -257,7 +260,7 @@ impl Sites for Hosts {
     }
 
     fn limits(&self) -> UserLimits {
-        self.table.read().limits()
+        self.table.read().limits(UserLimits::default())
     }
 
     fn trouble(&self) -> Option<String> {

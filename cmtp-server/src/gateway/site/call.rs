@@ -22,7 +22,7 @@ use crate::gateway::users::caching::{
 use crate::gateway::users::credentials::{Identity, X_API_KEY, lapse_problem, unauthorized};
 use crate::gateway::users::forwarded::Client;
 use crate::gateway::users::key_headers::KeyHeader;
-use crate::gateway::users::limits::{Party, Permit};
+use crate::gateway::users::limits::{Party, Permit, has_length};
 use crate::gateway::users::metered::{Metered, Role};
 use crate::gateway::users::proof_request::requested_proof;
 use crate::gateway::users::queue::RequestSize;
@@ -54,7 +54,8 @@ impl Site {
             None => Party::User(identity.user.id.clone()),
         };
         let head = head_size(&request, &identity.user);
-        let has_messages = is_grpc || request.extensions().get::<WebSocket>().is_some();
+        let is_websocket = request.extensions().get::<WebSocket>().is_some();
+        let has_messages = is_grpc || is_websocket;
         let body = request.body();
         let body = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
         let size = RequestSize {
@@ -62,6 +63,7 @@ impl Site {
             headers: request.headers().len(),
             body,
             counts_by_address: matches!(party, Party::Anonymous(_)),
+            is_websocket,
         };
         let user = Arc::clone(&identity.user);
         let lapse = Lapse::new(self.authenticator.lapsed(identity), lapse_problem);
@@ -70,6 +72,7 @@ impl Site {
         let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
+        let wants_events = is_events(request.headers().get(header::ACCEPT));
         let key_header = request.extensions_mut().remove::<KeyHeader>();
         let uri = is_anonymous.then(|| request.uri().clone());
         let journal = self.proofs.as_journal();
@@ -97,7 +100,12 @@ impl Site {
             }
             result => result?,
         };
-        permit.note_response(&response);
+        // An inline proof hides the type of its response.
+        let has_events = wants_events || is_events(response.headers().get(header::CONTENT_TYPE));
+        match has_events && method == Method::GET && !is_websocket && !has_length(&response) {
+            true => Box::pin(permit.listen()).await?,
+            false => permit.note_response(&response),
+        }
         // [DOR-36] Anyone who sees such a link gets the proof.
         let has_secret = uri.is_some_and(|uri| self.stores_secret(uri.path(), &response));
         match &presented {
@@ -235,6 +243,12 @@ fn is_denied(result: &Result<Response, Problem>) -> bool {
     }
 }
 
+/// Returns whether a header begins with the media type of server-sent events.
+fn is_events(value: Option<&HeaderValue>) -> bool {
+    let start = value.and_then(|it| it.as_bytes().get(..EVENTS.len()));
+    start.is_some_and(|it| it.eq_ignore_ascii_case(EVENTS))
+}
+
 /// Returns about the bytes that a request adds to the node's journal, besides its bodies.
 fn head_size(request: &Request, user: &DoorUser) -> usize {
     let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
@@ -244,6 +258,7 @@ fn head_size(request: &Request, user: &DoorUser) -> usize {
     LAYERS_SIZE + 2 * request.uri().path().len() + target + headers.chain(subject).sum::<usize>()
 }
 
+const EVENTS: &[u8] = b"text/event-stream";
 const NEEDS_KEY: &str = "anonymous callers may not do this; send an API key or a token";
 /// About the bytes of the layers of an exchange without headers and bodies.
 pub(super) const LAYERS_SIZE: usize = 2048;

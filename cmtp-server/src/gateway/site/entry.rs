@@ -33,7 +33,13 @@ impl Site {
         visit: &Visit<'_>,
     ) -> Result<Entry, Problem> {
         let head = LAYERS_SIZE + bytes;
-        let size = RequestSize { head, headers: 0, body: Some(0), counts_by_address: false };
+        let size = RequestSize {
+            head,
+            headers: 0,
+            body: Some(0),
+            counts_by_address: false,
+            is_websocket: false,
+        };
         Ok(Entry { permit: self.wait_for_permit(party, user, size, &lapse, visit).await?, lapse })
     }
 

@@ -1,11 +1,12 @@
 //! The limits of each user: requests a second, requests in flight and bytes a day.
 
+mod delays;
 mod meter;
+mod plans;
 mod slots;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
-use std::num::{NonZeroU32, NonZeroU64};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -16,84 +17,18 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use cmtp_client::door::{ErrorWord, Gateway, Problem, Share};
 use cmtp_codec::http::DoorUser;
-use cmtp_spec::SECOND;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::monotonic;
-use crate::config::{LimitRule, Period, RequestRate};
+use crate::config::RequestRate;
+use crate::gateway::users::limits::delays::{DelayLog, Limit};
 use crate::gateway::users::limits::meter::Meter;
+pub use crate::gateway::users::limits::plans::UserLimits;
+pub(crate) use crate::gateway::users::limits::plans::{Plans, request_rate};
 use crate::gateway::users::limits::slots::Slots;
 use crate::gateway::users::queue::{Backlog, Full, Queue, RequestSize};
-use crate::share::bucket::Rate;
-
-/// The limits that a shared door applies to each user.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct UserLimits {
-    /// Requests a second. A burst may have twice as many. Default: 50.
-    pub rate: NonZeroU32,
-    /// Requests and streams in flight. Default: 64.
-    pub in_flight: NonZeroU32,
-    /// Bytes of requests and responses a day. Default: 10 GiB.
-    pub daily_bytes: NonZeroU64,
-    /// The period of `rate` in a plan that names one. Requests then never wait for the rate.
-    period: Option<Period>,
-}
-
-impl UserLimits {
-    /// Returns the default limits, with those that are given in their place.
-    pub fn with(
-        rate: Option<NonZeroU32>,
-        in_flight: Option<NonZeroU32>,
-        daily_bytes: Option<NonZeroU64>,
-    ) -> Self {
-        Self::default().replaced(rate.map(RequestRate::from), in_flight, daily_bytes)
-    }
-
-    pub(crate) fn replaced(
-        self,
-        rate: Option<RequestRate>,
-        in_flight: Option<NonZeroU32>,
-        daily_bytes: Option<NonZeroU64>,
-    ) -> Self {
-        let RequestRate { count, period } = rate.unwrap_or(self.whole_rate());
-        Self {
-            rate: count,
-            period,
-            in_flight: in_flight.unwrap_or(self.in_flight),
-            daily_bytes: daily_bytes.unwrap_or(self.daily_bytes),
-        }
-    }
-
-    const fn whole_rate(self) -> RequestRate {
-        RequestRate { count: self.rate, period: self.period }
-    }
-
-    /// Returns the rate for a whole day, because a [`Meter`] needs the same period for all limits.
-    fn request_rate(self) -> Rate {
-        let count = u64::from(self.rate.get());
-        let (burst, seconds) = match self.period {
-            Some(period) => (count, period.seconds),
-            None => (request_rate(self.rate).burst, 1),
-        };
-        Rate { burst, tokens: count * (DAY / seconds), period: DAY * SECOND }
-    }
-
-    fn byte_rate(self) -> Rate {
-        let tokens = self.daily_bytes.get();
-        Rate { burst: tokens, tokens, period: DAY * SECOND }
-    }
-}
-
-impl Default for UserLimits {
-    fn default() -> Self {
-        let count = |count| NonZeroU32::new(count).unwrap_or(NonZeroU32::MIN);
-        let daily_bytes = NonZeroU64::new(10 << 30).unwrap_or(NonZeroU64::MIN);
-        Self { rate: count(50), in_flight: count(64), daily_bytes, period: None }
-    }
-}
 
 /// Whom a request is charged to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -107,13 +42,7 @@ pub(crate) enum Party {
 pub(crate) struct Limiter {
     gateway: Arc<Gateway>,
     accounts: Mutex<Accounts>,
-}
-
-/// The limits of all users of one API.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plans {
-    pub(crate) default: UserLimits,
-    pub(crate) rules: Vec<LimitRule>,
+    delays: Arc<DelayLog>,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +62,9 @@ struct Holder {
 pub(crate) struct Account {
     usage: Mutex<Usage>,
     slots: Slots,
+    /// [DOR-46] The places of event streams and WebSockets, which may be idle for hours.
+    listeners: Slots,
+    delays: Arc<DelayLog>,
     /// Held while a part of a proof is read, whose size is not known before.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Held by a request of which a party may have only one.
@@ -142,7 +74,7 @@ pub(crate) struct Account {
     /// Held by the request that waits for the rate. It takes nothing in advance, so that a cancelled
     /// request delays no other.
     pace: tokio::sync::Mutex<()>,
-    /// The responses in flight whose length is unknown, and which may never end.
+    /// The responses in `slots` whose length is unknown, and which may never end.
     streams: AtomicU32,
     /// The bytes of all bodies, and [`PROGRESS_MIN`] for each admitted request. It wraps around.
     progress: AtomicU64,
@@ -162,26 +94,14 @@ struct Usage {
 pub(crate) struct Permit {
     pub(crate) account: Arc<Account>,
     is_stream: AtomicBool,
-    _slot: OwnedSemaphorePermit,
-}
-
-impl Plans {
-    /// [DOR-42] The first rule that matches MUST apply.
-    fn limits_of(&self, party: &Party, groups: &BTreeSet<String>) -> UserLimits {
-        let user = match party {
-            Party::User(user) => user.as_str(),
-            Party::Anonymous(_) => DoorUser::ANONYMOUS,
-        };
-        match self.rules.iter().find(|rule| rule.matches(user, groups)) {
-            Some(rule) => self.default.replaced(rule.rate, rule.concurrency, rule.daily_bytes),
-            None => self.default,
-        }
-    }
+    is_websocket: bool,
+    slot: Mutex<OwnedSemaphorePermit>,
 }
 
 impl Limiter {
     pub(crate) fn new(gateway: Arc<Gateway>) -> Self {
-        Self { gateway, accounts: Mutex::default() }
+        let delays = Arc::new(DelayLog::new(gateway.api_name()));
+        Self { gateway, accounts: Mutex::default(), delays }
     }
 
     /// Changes the limits. The requests and bytes that each party has used still count.
@@ -194,6 +114,7 @@ impl Limiter {
             account.set_limits(plans.limits_of(party, &user.groups));
         }
         accounts.plans = plans;
+        self.delays.reset();
     }
 
     /// Returns the account of `party`, with the limits for the groups of `user`.
@@ -210,7 +131,8 @@ impl Limiter {
             return Arc::clone(&holder.account);
         }
         let limits = plans.limits_of(&party, &user.groups);
-        let account = Arc::new(Account::new(limits, self.gateway.share(&party)));
+        let share = self.gateway.share(&party);
+        let account = Arc::new(Account::new(limits, share, Arc::clone(&self.delays)));
         by_party.insert(party, Holder { account: Arc::clone(&account), user: Arc::clone(user) });
         account
     }
@@ -228,11 +150,13 @@ impl Limiter {
 }
 
 impl Account {
-    fn new(limits: UserLimits, share: Share) -> Self {
+    fn new(limits: UserLimits, share: Share, delays: Arc<DelayLog>) -> Self {
         let requests = Meter::new(limits.request_rate());
         Self {
             usage: Mutex::new(Usage { limits, requests, bytes: Meter::new(limits.byte_rate()) }),
             slots: Slots::new(limits.in_flight),
+            listeners: Slots::new(limits.in_flight),
+            delays,
             turn: Arc::default(),
             exclusive: Arc::default(),
             share,
@@ -255,6 +179,7 @@ impl Account {
         usage.requests.set_limit(new.request_rate(), now);
         usage.bytes.set_limit(new.byte_rate(), now);
         self.slots.resize(old.in_flight, new.in_flight);
+        self.listeners.resize(old.in_flight, new.in_flight);
     }
 
     /// Admits a request. If it exceeds the rate or the concurrency, it waits for its turn, because a browser
@@ -271,26 +196,57 @@ impl Account {
                 Full::Queue => self.overloaded(),
                 Full::Listener => too_many(CROWDED.to_owned(), Duration::ZERO),
             })?;
-            let slot = self.wait_for_slot().await?;
+            let slot = match size.is_websocket {
+                true => self.wait_to_listen().await?,
+                false => self.wait_for_slot().await?,
+            };
             self.wait_for_rate(size.head).await.map(|()| slot)
         };
-        let entered = timeout(WAIT_MAX, entering).await;
+        let mut entering = pin!(entering);
+        let mut entered = timeout(NOTICED_WAIT, &mut entering).await;
+        if entered.is_err() {
+            match self.awaited_limit() {
+                Limit::Rate => self.delays.report(Limit::Rate, limits.rate.get()),
+                Limit::Concurrency => {
+                    self.delays.report(Limit::Concurrency, limits.in_flight.get())
+                }
+            }
+            entered = timeout(WAIT_MAX - NOTICED_WAIT, entering).await;
+        }
         let slot = entered.unwrap_or_else(|_elapsed| Err(self.overloaded()))?;
         self.progress.fetch_add(PROGRESS_MIN, Ordering::Relaxed);
-        Ok(Permit { account: self, is_stream: AtomicBool::new(false), _slot: slot })
+        Ok(Permit {
+            account: Arc::clone(&self),
+            is_stream: AtomicBool::new(false),
+            is_websocket: size.is_websocket,
+            slot: Mutex::new(slot),
+        })
     }
 
     /// [DOR-42] Returns the error for a request that can't wait. It MUST name the limit that the others wait for.
     fn overloaded(&self) -> Problem {
+        match self.awaited_limit() {
+            Limit::Rate => too_fast(self.limits().whole_rate(), Duration::ZERO),
+            Limit::Concurrency => too_many_at_once(self.limits()),
+        }
+    }
+
+    fn awaited_limit(&self) -> Limit {
         let mut usage = self.usage.lock();
         let limits = usage.limits;
         // Requests that wait for the rate take all slots too. One of them has the turn, unless it has just
         // ended. Only they use up more than half of a burst.
         let is_paced = self.pace.try_lock().is_err();
         match is_paced || usage.requests.used(monotonic()) > u64::from(limits.rate.get()) {
-            true => too_fast(limits.whole_rate(), Duration::ZERO),
-            false => too_many_at_once(limits),
+            true => Limit::Rate,
+            false => Limit::Concurrency,
         }
+    }
+
+    /// Waits briefly for the place of a listener. A page that reloads frees its earlier one.
+    async fn wait_to_listen(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let place = timeout(LISTEN_WAIT, self.listeners.acquire()).await;
+        place.ok().and_then(Result::ok).ok_or_else(|| too_many_listeners(self.limits()))
     }
 
     /// Fails if all slots belong to streams that make too little progress to be downloads.
@@ -368,11 +324,19 @@ impl Account {
 }
 
 impl Permit {
-    /// Notes the head of the request's response.
+    /// [DOR-46] Moves a read whose response is an event stream from the requests to the listeners.
+    pub(crate) async fn listen(&self) -> Result<(), Problem> {
+        let place = self.account.wait_to_listen().await?;
+        *self.slot.lock() = place;
+        Ok(())
+    }
+
+    /// Notes the head of any other response.
     pub(crate) fn note_response(&self, response: &Response) {
-        let has_length = response.headers().contains_key(header::CONTENT_LENGTH)
-            || response.body().size_hint().exact().is_some();
-        if !has_length && !self.is_stream.swap(true, Ordering::Relaxed) {
+        if !has_length(response)
+            && !self.is_websocket
+            && !self.is_stream.swap(true, Ordering::Relaxed)
+        {
             self.account.streams.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -386,10 +350,9 @@ impl Drop for Permit {
     }
 }
 
-/// A burst may have the requests of two seconds.
-pub(crate) fn request_rate(rate: NonZeroU32) -> Rate {
-    let tokens = u64::from(rate.get());
-    Rate { burst: 2 * tokens, tokens, period: SECOND }
+pub(crate) fn has_length(response: &Response) -> bool {
+    response.headers().contains_key(header::CONTENT_LENGTH)
+        || response.body().size_hint().exact().is_some()
 }
 
 pub(crate) fn too_fast(rate: RequestRate, wait: Duration) -> Problem {
@@ -405,6 +368,17 @@ fn too_many_at_once(limits: UserLimits) -> Problem {
     .with_word(ErrorWord::Concurrency)
 }
 
+fn too_many_listeners(limits: UserLimits) -> Problem {
+    let max = limits.in_flight;
+    too_many(
+        format!(
+            "you have {max} event streams and WebSockets open, which is the limit (concurrency)"
+        ),
+        Duration::ZERO,
+    )
+    .with_word(ErrorWord::Concurrency)
+}
+
 fn no_bytes(limits: UserLimits, wait: Duration) -> Problem {
     too_many(format!("you have used your {} bytes a day (daily-bytes)", limits.daily_bytes), wait)
         .with_word(ErrorWord::DailyBytes)
@@ -414,11 +388,13 @@ fn too_many(detail: String, wait: Duration) -> Problem {
     Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(wait.as_secs().saturating_add(1))
 }
 
-/// In seconds.
-const DAY: u64 = 86_400;
 const CROWDED: &str = "you exceed your limits, and too many other requests wait already";
 /// Longest time for which a request waits for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(300);
+/// Time after which a wait is worth a warning.
+const NOTICED_WAIT: Duration = Duration::from_secs(1);
+/// An event stream has a request's slot for this time, so it must be short.
+const LISTEN_WAIT: Duration = Duration::from_secs(2);
 /// Time in which streams must move [`PROGRESS_MIN`] bytes, for a request to keep waiting for their end.
 const STALL_WAIT: Duration = Duration::from_secs(10);
 const PROGRESS_MIN: u64 = 256 << 10;

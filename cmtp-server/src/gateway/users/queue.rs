@@ -32,6 +32,8 @@ pub(crate) struct RequestSize {
     pub(crate) body: Option<u64>,
     /// Whether its account is an address, so that its sender may have any number of queues.
     pub(crate) counts_by_address: bool,
+    /// Whether it waits for the place of a listener.
+    pub(crate) is_websocket: bool,
 }
 
 /// A request in a [`Queue`]. It leaves on drop.
@@ -115,7 +117,13 @@ mod tests {
         for (queues, counts_by_address, shared) in
             [(&queues[..20], true, &backlog.strangers), (&queues[20..], false, &backlog.users)]
         {
-            let size = RequestSize { head: 2048, headers: 10, body: Some(0), counts_by_address };
+            let size = RequestSize {
+                head: 2048,
+                headers: 10,
+                body: Some(0),
+                counts_by_address,
+                is_websocket: false,
+            };
             for queue in queues {
                 let before = places.len();
                 places.extend(std::iter::from_fn(|| queue.join(&backlog, size, 50, 64).ok()));

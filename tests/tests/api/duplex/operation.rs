@@ -7,7 +7,7 @@ use cmtp_tests::door::ApiDoor;
 use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, reserve_port, signal, stdout_of};
 
-use super::scene::{BODY_MAX, Duplex, Entrance, assert_unknown, pattern};
+use super::scene::{BODY_MAX, Duplex, Entrance, assert_unknown, handshake, pattern};
 
 #[test]
 fn both_directions_end_with_the_policy() {
@@ -154,4 +154,19 @@ fn a_restored_call_has_an_unknown_outcome() {
     duplex.node.restart();
     assert_unknown(&duplex.proof(&entrance, &conversation.head), "interrupted");
     duplex.api.converse(&entrance).exchange();
+}
+
+#[test]
+fn websockets_take_no_place_from_requests() {
+    // [DOR-46]
+    let duplex = Duplex::with("", "concurrency = 1", None, &[]);
+    for entrance in [duplex.listener(), duplex.shared_door(&["--concurrency", "1"])] {
+        let _open = duplex.api.converse(&entrance);
+        let second = entrance.send(&handshake(entrance.call("GET /chat"))).response();
+        assert_eq!(second.status(), 429, "{second}");
+        duplex.api.assert_unused();
+        let mut client = entrance.send(&entrance.call("GET /page"));
+        duplex.api.accept().1.respond(200, "ok");
+        assert_eq!(client.response().status(), 200);
+    }
 }

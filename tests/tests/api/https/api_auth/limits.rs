@@ -1,7 +1,8 @@
 //! The accounts of callers whom the node does not know.
 
+use super::AUTH_API;
 use crate::api::client::Call;
-use crate::api::https::{Public, with};
+use crate::api::https::{CONFIG, Public, with};
 
 #[test]
 fn calls_count_by_address_until_the_api_names_their_user() {
@@ -27,4 +28,17 @@ fn calls_count_by_address_until_the_api_names_their_user() {
     let own = (0..20).filter(|it| passes(&with(["sk_1", "sk_2"][it % 2], "GET /"))).count();
     assert!((10..=13).contains(&own), "{own}");
     assert!(passes(&cookie("session=1")));
+}
+
+#[test]
+fn an_office_at_one_address_needs_no_setting() {
+    // [DOR-46]
+    let config = CONFIG.replace("[https]", AUTH_API).replace("rate = 100000\n", "");
+    let public = Public::with_config(&config, None);
+    let user = |number: usize, line| Call::new(line).header("cookie", &format!("session={number}"));
+    let open = |number| public.stream(user(number, ["GET /events", "POST /chat"][number % 2])).0;
+    let mut streams = Vec::from_iter((0..140).map(open));
+    assert_eq!(public.send(&user(140, "GET /page")).status(), 200);
+    streams.iter_mut().for_each(|stream| stream.pass("data: 1\n\n"));
+    public.assert_log_lacks("requests wait because of");
 }

@@ -10,6 +10,7 @@ use hyper::Request;
 use super::http2;
 use crate::api::client::Call;
 use crate::api::https::{CONFIG, Public, add_key, with};
+use crate::api::scene::Scene;
 use crate::api::upstream::HOLD;
 
 fn with_default_limits() -> Public {
@@ -87,12 +88,48 @@ fn a_request_waits_for_slow_responses_but_not_for_quiet_streams() {
     let download = download.response().unwrap();
     let waiting = [&public.key, &bob].map(|key| with(key, "GET /").send(address).unwrap());
 
-    let _events = public.stream(with(&cy, "GET /"));
+    let _events = public.stream(with(&cy, "POST /"));
     let rejected = public.send(&with(&cy, "GET /"));
     assert!(rejected.status() == 429 && rejected.text().contains("in flight"), "{rejected}");
     head.respond(200, &[], b"");
     drop(download);
     assert_eq!(waiting.map(|it| it.response().unwrap().head.status()), [200; 2]);
+}
+
+#[test]
+fn event_streams_take_no_place_from_requests() {
+    // [DOR-46]
+    let public = Public::new("concurrency = 2\n");
+    let listen = || public.stream(public.call("GET /events")).0;
+    let mut streams = vec![listen(), listen()];
+    let third = public.call("GET /events").header(HOLD, "1").send(&public.door.address).unwrap();
+    let mut held = public.scene.upstream.held();
+    held.begin_events(&[]);
+    let rejected = third.response().unwrap().finish().unwrap();
+    assert!(rejected.status() == 429 && rejected.text().contains("2 event streams"), "{rejected}");
+    held.assert_closed();
+    let _answer = public.stream(public.call("POST /chat"));
+    public.link(&public.call("POST /orders"));
+    streams.iter_mut().for_each(|stream| stream.pass("data: 1\n\n"));
+    streams.pop().unwrap().pass("");
+    listen();
+}
+
+#[test]
+fn the_log_names_each_limit_that_delays_requests_once() {
+    let limits = "limit = [{ user = 'api_key/bob', rate = 1 }]\n[https]\nconcurrency = 5";
+    let public = Public::with_config(&CONFIG.replace("[https]", limits), None);
+    let Scene { node, upstream, .. } = &public.scene;
+    let send = |call: Call| call.send(&public.door.address).unwrap();
+    let slow = [(); 5].map(|()| (send(public.call("GET /").header(HOLD, "1")), upstream.held()));
+    let waiting = [(); 3].map(|()| send(public.call("GET /")));
+    node.await_log("requests wait because of concurrency = 5");
+    drop(slow);
+    assert_eq!(waiting.map(|it| it.response().unwrap().head.status()), [200; 3]);
+    let bob = add_key(node, &["bob"]);
+    let _burst = [(); 30].map(|()| send(with(&bob, "GET /")));
+    let log = node.await_log("requests wait because of rate = 1");
+    assert_eq!(log.matches("requests wait because of").count(), 2, "{log}");
 }
 
 #[test]

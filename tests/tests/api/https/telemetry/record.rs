@@ -152,7 +152,7 @@ fn each_rejection_has_a_word() {
 fn each_limit_has_a_word() {
     let limits = "rate = 1\nconcurrency = 1\ndaily-bytes = 1000000";
     let public = Public::observed(&CONFIG.replace("rate = 100000", limits), &[]);
-    let (stream, _link) = public.stream(public.call("GET /events"));
+    let (stream, _link) = public.stream(public.call("POST /events"));
     assert_eq!(public.send(&public.call("GET /second")).status(), 429);
     assert_error(&public, "/second", "concurrency");
     drop(stream);
