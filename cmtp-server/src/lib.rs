@@ -45,6 +45,7 @@ mod node_keys;
 mod pem;
 mod pipeline;
 mod pool;
+mod proxy;
 mod refusal;
 mod routes;
 pub mod service;

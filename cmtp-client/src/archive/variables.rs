@@ -1,9 +1,9 @@
 //! The `AWS_` variables, which configure the client.
 
 use std::ffi::OsString;
-use std::net::IpAddr;
 use std::time::Duration;
 
+use cmtp_codec::http::is_loopback_host;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use object_store::{ClientConfigKey, RetryConfig};
 
@@ -26,7 +26,7 @@ pub(super) fn read(bucket: &str) -> Result<AmazonS3Builder, ArchiveError> {
     if let Some(endpoint) = endpoint.filter(|it| !it.starts_with("https://")) {
         let allow_http = Setting::Client(ClientConfigKey::AllowHttp);
         let is_allowed = value(allow_http).is_some_and(|it| ["true", "1"].contains(&&*it));
-        if !endpoint.starts_with("http://") || !is_allowed && !is_loopback(&endpoint) {
+        if !endpoint.starts_with("http://") || !is_allowed && !is_loopback_host(host(&endpoint)) {
             return Err(ArchiveError::Endpoint);
         }
         builder = builder.with_config(allow_http, "true");
@@ -93,10 +93,6 @@ fn host(endpoint: &str) -> &str {
     let authority = rest.split('/').next().unwrap_or(rest);
     let port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     port.map_or(authority, |(host, _)| host).trim_matches(['[', ']'])
-}
-
-fn is_loopback(endpoint: &str) -> bool {
-    host(endpoint) == "localhost" || host(endpoint).parse().is_ok_and(|it: IpAddr| it.is_loopback())
 }
 
 fn is_amazon(endpoint: &str) -> bool {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use cmtp_base::without_password;
+use cmtp_codec::http::is_loopback_host;
 use cmtp_spec::limits;
 use jsonwebtoken::Algorithm;
 use ureq::http::Uri;
@@ -264,14 +264,9 @@ pub(super) fn is_secure_url(text: &str) -> bool {
     let host = url.host().unwrap_or_default();
     match url.scheme_str() {
         Some("https") => is_plain && !host.is_empty(),
-        Some("http") => is_plain && is_loopback(host),
+        Some("http") => is_plain && is_loopback_host(host),
         _ => false,
     }
-}
-
-fn is_loopback(host: &str) -> bool {
-    let address = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 const ALGORITHMS: [Algorithm; 9] = [

@@ -27,6 +27,7 @@ mod server;
 mod signature;
 mod socket;
 mod tls;
+mod tunnel;
 mod upload;
 mod websocket;
 

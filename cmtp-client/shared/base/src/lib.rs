@@ -19,6 +19,8 @@ pub mod platform;
 mod plural;
 #[cfg(feature = "program")]
 pub mod program;
+#[cfg(feature = "http")]
+mod proxy;
 #[cfg(feature = "quic")]
 mod stream_type;
 pub mod text;
@@ -30,6 +32,8 @@ pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[doc(hidden)]
 pub use crate::plural::count;
+#[cfg(feature = "http")]
+pub use crate::proxy::Proxy;
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 pub use crate::urls::without_password;

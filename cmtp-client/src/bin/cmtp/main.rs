@@ -163,7 +163,7 @@ Environment:
   CMTP_EVENT           Number of the current event; `cmtp sub --run` sets it for its command
   CMTPD_DATA           Data directory that `cmtp audit` reads if the command names none
   HTTPS_PROXY          HTTP proxy for https:// URLs, except those of this machine
-  NO_PROXY             Domains to reach without that proxy, separated by commas
+  NO_PROXY             Domains, addresses and networks to reach without that proxy, separated by commas
   SSL_CERT_FILE        PEM file with the certificate authorities to trust, instead of the system's
   NO_COLOR             Disables colors if set and not empty; --color always overrides it
 

@@ -19,6 +19,7 @@ use ureq::Agent;
 use super::keys::{KeySet, KeySetError};
 use crate::clock;
 use crate::config::KeySource;
+use crate::proxy::optional_proxy;
 use crate::share::bucket::{Rate, TokenBucket};
 
 /// The source of one issuer's keys, with the latest key set.
@@ -312,13 +313,13 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
     KeySet::parse(text.as_bytes())
 }
 
-/// Builds an HTTP client that ignores proxy variables. [ISS-9] Redirects MUST NOT be followed.
+/// Builds an HTTP client for `url`. [ISS-9] Redirects MUST NOT be followed.
 pub(super) fn agent(url: &str, timeout: Duration) -> Agent {
     HttpClientOptions {
         program: "cmtpd",
         timeout: Some(timeout),
         follows_redirects: false,
-        uses_proxy: false,
+        uses_proxy: optional_proxy(url).is_some(),
         // [ISS-9] Over TLS, the server's certificate must be valid.
         uses_tls: url.starts_with("https:"),
     }

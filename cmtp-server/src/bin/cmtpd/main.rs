@@ -181,6 +181,9 @@ Environment:
   CMTPD_JOIN_SECRET         The cluster's join secret, of at least 32 characters
   CMTPD_JOIN_SECRET_FILE    File with the join secret
   CMTPD_SKIP_ARCHIVE_CHECK  If true, `serve` starts although it can't read its archive
+  CMTPD_USE_PROXY           If true, external routes, identity providers, witnesses and spans use the proxy too
+  HTTPS_PROXY               HTTP proxy for S3, ACME and timestamps; see docs/reference/upstreams.md
+  NO_PROXY                  Domains, addresses and networks to reach without that proxy, separated by commas
   AWS_…                     Endpoint, region and credentials of an archive in S3, such as AWS_ENDPOINT_URL
   CMTP_PASSPHRASE           Passphrase of an exported root key, instead of a prompt
   OTEL_…                    Collector for the spans of `serve` and `door`, such as OTEL_EXPORTER_OTLP_ENDPOINT; see docs/reference/logs.md

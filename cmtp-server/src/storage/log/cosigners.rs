@@ -10,6 +10,7 @@ use ureq::Agent;
 use ureq::http::StatusCode;
 
 use crate::config::WitnessSettings;
+use crate::proxy::optional_proxy;
 use crate::storage::log::LogError;
 use crate::storage::log::directory::log_name;
 
@@ -60,12 +61,10 @@ pub(crate) type Prove<'a> = &'a (dyn Fn(u64) -> Result<Vec<Digest>, LogError> + 
 
 impl Cosigners {
     pub(crate) fn new(witnesses: &[WitnessSettings]) -> Self {
-        let uses_tls = witnesses.iter().any(|it| it.url.starts_with("https:"));
-        let agent = agent(uses_tls);
         let cosigner = |it: &WitnessSettings| Cosigner {
             key: it.key.clone(),
             url: it.url.clone(),
-            agent: agent.clone(),
+            agent: agent(&it.url),
             known: 0,
             signed: 0,
             is_unproved: false,
@@ -291,15 +290,14 @@ impl Cosigner {
     }
 }
 
-/// Builds the HTTP client for all witnesses. It ignores proxy variables and does not follow
-/// redirects.
-fn agent(uses_tls: bool) -> Agent {
+/// Builds the HTTP client for a witness. It does not follow redirects.
+fn agent(url: &str) -> Agent {
     HttpClientOptions {
         program: "cmtpd",
         timeout: None,
         follows_redirects: false,
-        uses_proxy: false,
-        uses_tls,
+        uses_proxy: optional_proxy(url).is_some(),
+        uses_tls: url.starts_with("https:"),
     }
     .agent()
 }

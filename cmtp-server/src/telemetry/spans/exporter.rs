@@ -22,6 +22,7 @@ use ureq::http::{Request, Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::pem::{self, CertificateError, ReadFile};
+use crate::proxy::optional_proxy;
 use crate::telemetry::variables::variable;
 
 /// The OTLP exporter, without its errors. The SDK would log one for each batch.
@@ -65,7 +66,7 @@ impl Exporter {
             .http_status_as_error(false)
             .timeout_global(Some(timeout))
             .max_redirects(0)
-            .proxy(None);
+            .proxy(optional_proxy(url).and_then(|_| ureq::Proxy::try_from_env()));
         let config = match uri.scheme_str() {
             Some("http") => config,
             Some("https") => config.tls_config(tls(read)?),

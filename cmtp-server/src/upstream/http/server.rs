@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cmtp_base::Proxy;
 use cmtp_client::door::spell_handshake;
 use cmtp_spec::{BusAuth, limits};
 use hyper::body::Incoming;
@@ -24,10 +25,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
+use crate::proxy::optional_proxy;
 use crate::upstream::http::duplex::RequestBody;
 use crate::upstream::http::socket::{self, Endpoint, ReadAfterReset};
-use crate::upstream::http::tls;
 use crate::upstream::http::upload::BodyEnd;
+use crate::upstream::http::{tls, tunnel};
 
 pub(super) type HttpRequest = Request<RequestBody>;
 
@@ -124,10 +126,12 @@ pub(super) struct NewConnection {
     pub(super) is_unconfirmed: bool,
 }
 
-/// An upstream server. Connections are direct; proxy variables are ignored.
+/// An upstream server.
 #[derive(Clone)]
 pub(super) struct Server {
     address: ServerAddress,
+    /// Only an external route can have one.
+    proxy: Option<Proxy>,
     /// Set for one of the servers of a host name.
     pub(super) endpoint: Option<Endpoint>,
     /// The value of the `host` header.
@@ -150,7 +154,13 @@ impl Server {
         let settings = &route.upstreams.tls;
         let is_tls = route.bus_auth() == BusAuth::HTTPS;
         let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
-        route.servers.iter().map(|it| Self::new(it, tls.as_ref(), settings.server_name())).collect()
+        let is_external = route.api.as_ref().is_some_and(|api| api.is_external);
+        let open = |server| {
+            let server = Self::new(server, tls.as_ref(), settings.server_name())?;
+            let proxy = is_external.then(|| optional_proxy(&server.name)).flatten();
+            Ok(Self { proxy, ..server })
+        };
+        route.servers.iter().map(open).collect()
     }
 
     fn new(
@@ -180,13 +190,20 @@ impl Server {
         };
         // The authority was parsed from a URL, so it is a valid value.
         let host = authority.parse().unwrap_or(HeaderValue::from_static(LOCALHOST));
-        Ok(Self { address, endpoint: None, host, origin: format!("{scheme}://{authority}"), name })
+        Ok(Self {
+            address,
+            proxy: None,
+            endpoint: None,
+            host,
+            origin: format!("{scheme}://{authority}"),
+            name,
+        })
     }
 
-    /// Returns the host name and the port, unless this is an IP address or a Unix socket.
+    /// Returns the host name and the port, unless this is an IP address or a Unix socket, or a proxy looks it up.
     pub(super) fn host_name(&self) -> Option<(&str, u16)> {
         let ServerAddress::Tcp { host, port, .. } = &self.address else { return None };
-        host.parse::<IpAddr>().is_err().then_some((host, *port))
+        (self.proxy.is_none() && host.parse::<IpAddr>().is_err()).then_some((host, *port))
     }
 
     /// Returns one of the servers of this host name.
@@ -228,8 +245,14 @@ impl Server {
         let connecting = async {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
-                    let stream =
-                        socket::connect(host, *port, self.endpoint.as_ref(), deadline).await?;
+                    let stream = match &self.proxy {
+                        Some(proxy) => {
+                            Box::pin(tunnel::connect(proxy, host, *port, deadline)).await?
+                        }
+                        None => {
+                            socket::connect(host, *port, self.endpoint.as_ref(), deadline).await?
+                        }
+                    };
                     let stream = match body_end.filter(|_| version != Version::HTTP_2) {
                         Some(end) => ReadAfterReset::ending_with_reset(stream, end)?,
                         None => ReadAfterReset::new(stream),

@@ -1,5 +1,6 @@
 //! Routes to somebody else's API.
 
+mod proxy;
 mod settings;
 
 use std::fs;

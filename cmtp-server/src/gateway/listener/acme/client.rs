@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::response::Parts;
 use axum::http::{Method, Request, Response, StatusCode, header};
 use bytes::Bytes;
-use cmtp_base::HttpClientOptions;
+use cmtp_base::{HttpClientOptions, Proxy};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -37,12 +37,12 @@ pub(super) struct HttpError {
 }
 
 impl Client {
-    pub(super) fn new(retry_after: RetryAfter) -> Self {
+    pub(super) fn new(directory: &str, retry_after: RetryAfter) -> Self {
         let options = HttpClientOptions {
             program: "cmtpd",
             timeout: Some(REQUEST_TIMEOUT),
             follows_redirects: false,
-            uses_proxy: true,
+            uses_proxy: Proxy::for_url(directory).is_some(),
             uses_tls: true,
         };
         Self { agent: options.agent(), retry_after }

@@ -1,11 +1,11 @@
 //! HTTP requests to an identity provider that a node named.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_base::HttpClientOptions;
+use cmtp_base::{HttpClientOptions, Proxy};
 use cmtp_client::printable;
+use cmtp_codec::http::is_loopback_host;
 use serde_json::Value;
 use ureq::http::{Method, Request, Uri};
 
@@ -47,7 +47,7 @@ impl ProviderHttp {
         let uri: Uri = url.parse().with_context(|| format!("invalid URL {}", printable(url)))?;
         let is_allowed = match uri.scheme_str() {
             Some("https") => true,
-            Some("http") => self.is_node_local && is_loopback(&uri),
+            Some("http") => self.is_node_local && uri.host().is_some_and(is_loopback_host),
             _ => false,
         };
         ensure!(
@@ -101,7 +101,7 @@ fn exchange(method: Method, uri: Uri, body: Option<(&str, String)>) -> anyhow::R
         program: "cmtp",
         timeout: Some(TIMEOUT),
         follows_redirects: false,
-        uses_proxy: !is_loopback(&uri),
+        uses_proxy: Proxy::for_url(&uri.to_string()).is_some(),
         uses_tls: uri.scheme_str() == Some("https"),
     }
     .agent();
@@ -118,11 +118,6 @@ fn exchange(method: Method, uri: Uri, body: Option<(&str, String)>) -> anyhow::R
     let body =
         response.body_mut().with_config().limit(BODY_MAX).lossy_utf8(true).read_to_string()?;
     Ok(Response { status: response.status().as_u16(), body })
-}
-
-fn is_loopback(uri: &Uri) -> bool {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
 }
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,0 +1,130 @@
+//! A node whose way out is an HTTP proxy.
+//!
+//! The address 0.0.0.0 reaches this machine, but does not count as loopback.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use cmtp_tests::door::ApiDoor;
+use cmtp_tests::issuer::issuer;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, Node, assert_has, reserve_port};
+
+use crate::api::https::{CONFIG, Public, add_key};
+use crate::api::scene::Scene;
+use crate::api::upstream::Upstream;
+
+/// A proxy that relays to the local port of the target, if it gets the password.
+struct Proxy {
+    port: u16,
+    targets: Arc<Mutex<Vec<String>>>,
+}
+
+impl Proxy {
+    fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = Self { port: listener.local_addr().unwrap().port(), targets: Arc::default() };
+        let targets = Arc::clone(&proxy.targets);
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let targets = Arc::clone(&targets);
+                thread::spawn(move || relay(client, &targets));
+            }
+        });
+        proxy
+    }
+
+    fn variable(&self, password: &str) -> String {
+        format!("HTTPS_PROXY=http://node:{password}@127.0.0.1:{}", self.port)
+    }
+
+    fn has_relayed(&self, port: u16) -> bool {
+        self.targets.lock().unwrap().iter().any(|it| it.ends_with(&format!(":{port}")))
+    }
+}
+
+fn relay(mut client: TcpStream, targets: &Mutex<Vec<String>>) -> io::Result<u64> {
+    let mut reader = BufReader::new(client.try_clone()?);
+    let head =
+        Vec::from_iter((&mut reader).lines().map_while(Result::ok).take_while(|it| !it.is_empty()));
+    if !head.iter().any(|it| it.ends_with("Basic bm9kZTpzZXNhbWU=")) {
+        return client.write_all(b"HTTP/1.1 407 Who\r\n\r\n").map(|()| 0);
+    }
+    let target = head[0].strip_prefix("CONNECT ").unwrap().split(' ').next().unwrap();
+    targets.lock().unwrap().push(target.to_owned());
+    let mut server =
+        TcpStream::connect(format!("127.0.0.1:{}", target.rsplit(':').next().unwrap()))?;
+    client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n")?;
+    let mut from_server = server.try_clone()?;
+    thread::spawn(move || io::copy(&mut from_server, &mut client));
+    io::copy(&mut reader, &mut server)
+}
+
+/// Starts a node whose only proxy settings are `variables`. The provider has the name `host`.
+fn start(before: &str, route: &str, host: &str, variables: &[&str]) -> Public {
+    let (upstream, home, port) = (Upstream::start(), Home::new(), reserve_port());
+    let config = CONFIG
+        .replace("UPSTREAM", &upstream.url().replace("127.0.0.1", host))
+        .replace("[https]", &format!("plain = true\n{route}\n[https]"))
+        .replace("PORT", &port.to_string());
+    let mut wrapper = vec!["env".to_owned()];
+    for name in ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
+        wrapper.extend([format!("-u{name}"), format!("-u{}", name.to_lowercase())]);
+    }
+    wrapper.extend(variables.iter().map(|it| (*it).to_owned()));
+    let node =
+        Node::start_at(&home.file("data"), &(before.to_owned() + &config), "127.0.0.1:0", wrapper);
+    let (key, door) = (add_key(&node, &["ada"]), ApiDoor::in_node(&node, port, home.file("")));
+    Public { scene: Scene { node, upstream, home }, door, key }
+}
+
+const OPT_IN: &str = "CMTPD_USE_PROXY=true";
+const EXTERNAL: &str = "external = true";
+
+#[test]
+fn the_proxy_looks_up_a_providers_name_and_its_rejection_is_explained() {
+    let proxy = Proxy::start();
+    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("sesame")]);
+    public.proof(&public.link(&public.call("POST /chat").body("hello")));
+    let arrived = public.scene.upstream.take_one();
+    assert!(arrived.header("host").starts_with("provider.invalid:"), "{arrived}");
+    assert!(arrived.values("proxy-authorization").is_empty());
+
+    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("mistyped")]);
+    let response = public.send(&public.call("POST /chat"));
+    assert!(response.status() == 503 && response.problem()["outcome-unknown"].is_null());
+    assert_has(&public.scene.node.await_log("got the status 407"), &["CONNECT provider.invalid:"]);
+    public.assert_log_lacks("mistyped");
+}
+
+#[test]
+fn one_rule_chooses_the_proxy_for_providers_keys_and_timestamps() {
+    for (route, variables, expected) in [
+        (EXTERNAL, &[OPT_IN][..], [true, true, true]),
+        ("", &[OPT_IN], [false, true, true]),
+        (EXTERNAL, &[], [false, false, true]),
+        (EXTERNAL, &["CMTPD_USE_PROXY=false"], [false, false, true]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.0.0/8"], [false; 3]),
+        (EXTERNAL, &[OPT_IN, "no_proxy=localhost, 0.0.0.0"], [false; 3]),
+    ] {
+        let proxy = Proxy::start();
+        let servers = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [keys, stamps] = servers.each_ref().map(|it| it.local_addr().unwrap().port());
+        let before = format!(
+            "timestamp = {{ url = \"http://0.0.0.0:{stamps}/tsr\", interval-ms = 1000 }}\n{}",
+            issuer(&format!("https://0.0.0.0:{keys}/keys"))
+        );
+        let proxy_variable = proxy.variable("sesame");
+        let public = start(&before, route, "0.0.0.0", &[variables, &[&proxy_variable]].concat());
+        assert_eq!(public.send(&public.call("GET /")).status(), 200);
+        for server in &servers {
+            server.set_nonblocking(true).unwrap();
+            until("the node connects", || server.accept().ok());
+        }
+        let api = public.scene.upstream.url().rsplit(':').next().unwrap().parse().unwrap();
+        let relayed = [api, keys, stamps].map(|port| proxy.has_relayed(port));
+        assert_eq!(relayed, expected, "{route} {variables:?}");
+    }
+}
