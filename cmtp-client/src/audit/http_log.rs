@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_base::{HttpClientOptions, Proxy, without_password};
+use cmtp_base::{HttpClientOptions, proxy_for, without_password};
 use ureq::Agent;
 
 use crate::audit::error::AuditError;
@@ -20,7 +20,7 @@ impl HttpLog {
             program: "cmtp-audit",
             timeout: Some(TIMEOUT),
             follows_redirects: true,
-            uses_proxy: Proxy::for_url(&url).is_some(),
+            uses_proxy: proxy_for(&url).is_some(),
             uses_tls: url.starts_with("https:"),
         };
         Ok(Self { url, agent: options.agent() })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, thread};
 
-use cmtp_base::{HttpClientOptions, Proxy, clock, entropy, text, without_password};
+use cmtp_base::{HttpClientOptions, clock, entropy, proxy_for, text, without_password};
 use cmtp_codec::Digest;
 use cmtp_pki::{Roots, Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
@@ -109,7 +109,7 @@ impl Tsa {
             timeout: Some(TIMEOUT),
             // [TSP-8] A redirect would lead to an authority that the user has not named.
             follows_redirects: false,
-            uses_proxy: Proxy::for_url(&self.url.to_string()).is_some(),
+            uses_proxy: proxy_for(&self.url.to_string()).is_some(),
             uses_tls: self.url.scheme_str() == Some("https"),
         };
         let sent = options

@@ -245,6 +245,11 @@ impl ApiSettings {
         Self {
             duplex: Some(false),
             finishes_writes: true,
+            // Any subscriber or stream on the subject would get the address.
+            client_address: match self.client_address {
+                ClientAddress::OfListener => ClientAddress::Hidden,
+                chosen => chosen,
+            },
             withheld: self.withheld.on_nats(prefix),
             ..self
         }

@@ -15,7 +15,7 @@ pub struct HttpClientOptions<'a> {
     pub timeout: Option<Duration>,
     /// Whether redirects are followed. If not, they are returned as responses.
     pub follows_redirects: bool,
-    /// Whether proxy variables such as `HTTPS_PROXY` apply. [`Proxy::for_url`](crate::Proxy::for_url) decides that.
+    /// Whether proxy variables such as `HTTPS_PROXY` apply. [`proxy_for`](crate::proxy_for) decides that.
     pub uses_proxy: bool,
     /// Whether to load the root certificates of [`system_tls`], which `https` URLs need.
     pub uses_tls: bool,

@@ -33,7 +33,7 @@ pub use crate::journal_lock::hold_records;
 #[doc(hidden)]
 pub use crate::plural::count;
 #[cfg(feature = "http")]
-pub use crate::proxy::Proxy;
+pub use crate::proxy::proxy_for;
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 pub use crate::urls::without_password;

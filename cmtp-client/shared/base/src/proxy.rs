@@ -1,40 +1,27 @@
-//! The choice of the HTTP proxy for a URL, by the variables that curl reads.
+//! The choice of the HTTP proxy for a URL.
+
+use std::env;
 
 use cmtp_codec::http::is_loopback_host;
 use hyper_util::client::proxy::matcher::Matcher;
-use ureq::http::uri::Scheme;
-use ureq::http::{HeaderValue, Uri};
+use ureq::http::Uri;
+use ureq::{Proxy, ProxyProtocol};
 
-/// An HTTP proxy.
-#[derive(Clone, Debug)]
-pub struct Proxy {
-    /// Its URL, without a password.
-    pub url: Uri,
-    /// The value of `Proxy-Authorization`, if its variable has a user.
-    pub authorization: Option<HeaderValue>,
+/// Returns the proxy in the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY` that is set, unless it is SOCKS.
+///
+/// There is none for a host that `NO_PROXY` lists, and none for this machine, because a proxy's loopback is not ours.
+pub fn proxy_for(url: &str) -> Option<Proxy> {
+    let url: Uri = url.parse().ok()?;
+    let proxy = Proxy::try_from_env()?;
+    let is_http = matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
+    let list = env::var("NO_PROXY").or_else(|_unset| env::var("no_proxy")).unwrap_or_default();
+    // The first library reads wildcards, and the second reads networks and subdomains.
+    (is_http && !proxy.is_no_proxy(&url) && !is_direct(&url, &list)).then_some(proxy)
 }
 
-impl Proxy {
-    /// Returns the proxy in the variable for the scheme of `url`, or else in that for the other scheme.
-    ///
-    /// There is none for a host that `NO_PROXY` lists, and none for this machine, because a proxy's loopback
-    /// is not ours.
-    pub fn for_url(url: &str) -> Option<Self> {
-        Self::choose(&Matcher::from_env(), &url.parse().ok()?)
-    }
-
-    fn choose(variables: &Matcher, url: &Uri) -> Option<Self> {
-        if is_loopback_host(url.host()?) {
-            return None;
-        }
-        let chosen =
-            [url.scheme()?, &Scheme::HTTPS, &Scheme::HTTP].into_iter().find_map(|scheme| {
-                let origin =
-                    Uri::builder().scheme(scheme.clone()).authority(url.authority()?.clone());
-                variables.intercept(&origin.path_and_query("/").build().ok()?)
-            })?;
-        Some(Self { url: chosen.uri().clone(), authorization: chosen.basic_auth().cloned() })
-    }
+fn is_direct(url: &Uri, no_proxy: &str) -> bool {
+    let matcher = Matcher::builder().all("http://proxy").no(no_proxy).build();
+    url.host().is_none_or(is_loopback_host) || matcher.intercept(url).is_none()
 }
 
 #[cfg(test)]
@@ -44,7 +31,7 @@ mod tests {
 
     #[test]
     fn no_proxy_takes_domains_addresses_and_networks() {
-        for (list, url, is_direct) in [
+        for (list, url, expected) in [
             ("", "https://a.example", false),
             ("", "http://a.example:8080/tsr", false),
             ("", "https://LOCALHOST:1", true),
@@ -59,9 +46,7 @@ mod tests {
             ("10.0.0.0/8", "http://11.1.2.3", false),
             ("fd00::/8", "https://[fd00::1]", true),
         ] {
-            let variables = Matcher::builder().https("http://proxy:3128").no(list).build();
-            let proxy = Proxy::choose(&variables, &url.parse().unwrap());
-            assert_eq!(proxy.is_none(), is_direct, "{list}: {url}");
+            assert_eq!(is_direct(&url.parse().unwrap(), list), expected, "{list}: {url}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_base::{HttpClientOptions, Proxy};
+use cmtp_base::{HttpClientOptions, proxy_for};
 use cmtp_client::https::document;
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Home, KnownDomains};
@@ -121,7 +121,7 @@ fn fetch(did: &WebDid) -> anyhow::Result<Vec<u8>> {
         program: "cmtp",
         timeout: Some(TIMEOUT),
         follows_redirects: false,
-        uses_proxy: Proxy::for_url(&did.url()).is_some(),
+        uses_proxy: proxy_for(&did.url()).is_some(),
         uses_tls: true,
     };
     let mut response = options.agent().get(did.url()).call()?;

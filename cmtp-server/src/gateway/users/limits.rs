@@ -176,7 +176,14 @@ impl Account {
         let mut usage = self.usage.lock();
         let old = std::mem::replace(&mut usage.limits, new);
         let now = monotonic();
-        usage.requests.set_limit(new.request_rate(), now);
+        if old.period == new.period {
+            usage.requests.set_limit(new.request_rate(), now);
+        } else {
+            // The requests of a day would block a rate for each second for hours.
+            let used = usage.requests.used(now).min(new.request_rate().burst);
+            usage.requests = Meter::new(new.request_rate());
+            usage.requests.charge(used, now);
+        }
         usage.bytes.set_limit(new.byte_rate(), now);
         self.slots.resize(old.in_flight, new.in_flight);
         self.listeners.resize(old.in_flight, new.in_flight);
@@ -190,6 +197,10 @@ impl Account {
         backlog: &Backlog,
     ) -> Result<Permit, Problem> {
         let limits = self.limits();
+        // [DOR-45] A client that gives up after a long wait cannot tell that its write has not run.
+        if limits.period.is_some() {
+            self.take_request(size.head, Duration::ZERO)?;
+        }
         let entering = async {
             let place = self.queue.join(backlog, size, limits.rate.get(), limits.in_flight.get());
             let _place = place.map_err(|full| match full {
@@ -200,7 +211,10 @@ impl Account {
                 true => self.wait_to_listen().await?,
                 false => self.wait_for_slot().await?,
             };
-            self.wait_for_rate(size.head).await.map(|()| slot)
+            if limits.period.is_none() {
+                self.wait_for_rate(size.head).await?;
+            }
+            Ok(slot)
         };
         let mut entering = pin!(entering);
         let mut entered = timeout(NOTICED_WAIT, &mut entering).await;
@@ -268,10 +282,6 @@ impl Account {
 
     /// Charges one request whose head costs `bytes`, once the rate allows it.
     async fn wait_for_rate(&self, bytes: usize) -> Result<(), Problem> {
-        // [DOR-45] A client that gives up after a long wait cannot tell that its write has not run.
-        if self.limits().period.is_some() {
-            return self.take_request(bytes, Duration::ZERO).map(drop);
-        }
         let _turn = self.pace.lock().await;
         let available = self.usage.lock().requests.check(1, monotonic());
         // The plan may have got a period while the request waited for its turn.

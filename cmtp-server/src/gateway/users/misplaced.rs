@@ -63,4 +63,4 @@ pub(super) fn check_no_token(headers: &HeaderMap, issuers: &Issuers) -> Result<(
 
 /// Maximum number of strings in a request that look like API keys.
 const CANDIDATES_MAX: usize = 16;
-const MISPLACED_KEY: &str = "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password, and only to its own API";
+const MISPLACED_KEY: &str = "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password, and only to its own API. Without an inline proof, a header such as `Api-Key` works too";

@@ -66,7 +66,10 @@ impl Queue {
         if totals.requests >= u64::from(rate) * BACKLOG_MAX.as_secs() {
             return Err(Full::Queue);
         }
-        if totals.bytes + bytes > BYTES_MIN.max(u64::from(in_flight) * 2 * UNREAD_MAX) {
+        // One stranger must leave room for the others.
+        let ceiling = if size.counts_by_address { SHARED_MAX / 2 } else { u64::MAX };
+        if totals.bytes + bytes > (u64::from(in_flight) * 2 * UNREAD_MAX).clamp(BYTES_MIN, ceiling)
+        {
             return Err(Full::Queue);
         }
         // Every request passes through its queue, so a few must fit however many others wait.

@@ -66,7 +66,7 @@ impl Exporter {
             .http_status_as_error(false)
             .timeout_global(Some(timeout))
             .max_redirects(0)
-            .proxy(optional_proxy(url).and_then(|_| ureq::Proxy::try_from_env()));
+            .proxy(optional_proxy(url));
         let config = match uri.scheme_str() {
             Some("http") => config,
             Some("https") => config.tls_config(tls(read)?),

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cmtp_base::Proxy;
 use cmtp_client::door::spell_handshake;
 use cmtp_spec::{BusAuth, limits};
 use hyper::body::Incoming;
@@ -23,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use ureq::Proxy;
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
 use crate::proxy::optional_proxy;

@@ -2,10 +2,12 @@
 
 use std::io;
 
-use cmtp_base::Proxy;
+use data_encoding::BASE64;
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+use ureq::{Proxy, ProxyProtocol};
 
 use crate::upstream::http::socket;
 
@@ -19,22 +21,26 @@ pub(super) async fn connect(
     let target =
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let opened = open(proxy, &target, deadline).await;
-    opened.map_err(|error| io::Error::other(format!("the proxy {}: {error}", proxy.url)))
+    // Its URL may have a password.
+    opened.map_err(|it| {
+        io::Error::other(format!("the proxy {}:{}: {it}", proxy.host(), proxy.port()))
+    })
 }
 
 async fn open(proxy: &Proxy, target: &str, deadline: Instant) -> io::Result<TcpStream> {
-    let Proxy { url, authorization } = proxy;
-    if url.scheme_str() != Some("http") {
+    if proxy.protocol() != ProxyProtocol::Http {
         return Err(io::Error::other("a route needs a proxy whose URL starts with http://"));
     }
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let mut stream = socket::connect(host, url.port_u16().unwrap_or(80), None, deadline).await?;
-    let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n").into_bytes();
-    if let Some(value) = authorization {
-        request.extend([b"Proxy-Authorization: ", value.as_bytes(), b"\r\n"].concat());
-    }
-    request.extend(b"\r\n");
-    stream.write_all(&request).await?;
+    let host = proxy.host().trim_matches(['[', ']']);
+    let mut stream = socket::connect(host, proxy.port(), None, deadline).await?;
+    let login = proxy.username().map(|user| {
+        let pair = format!("{user}:{}", proxy.password().unwrap_or_default());
+        let encoded = BASE64.encode(&Vec::from_iter(percent_decode_str(&pair)));
+        format!("Proxy-Authorization: Basic {encoded}\r\n")
+    });
+    let login = login.unwrap_or_default();
+    let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
+    stream.write_all(request.as_bytes()).await?;
     let head = read_head(&mut stream).await?;
     let status =
         head.split(|it| b" \r".contains(it)).nth(1).filter(|_| head.starts_with(b"HTTP/1."));

@@ -83,10 +83,16 @@ async fn a_thousand_users_stream_while_one_floods_and_cancels() {
 
     let eve = with(&token("eve", &["staff"]), "GET /");
     let flood = open(vec!["eve".to_owned(); 64]);
-    assert!(eve.to(door).text().contains("64 requests and streams"));
+    let listen = || {
+        let sent = eve.clone().header(HOLD, "1").send(&door.address).unwrap();
+        let mut held = upstream.held();
+        held.begin_events(&[]);
+        sent.response().unwrap().head.status()
+    };
+    assert_eq!([listen(), eve.to(door).status()], [429, 200]);
     assert_eq!(shared.call("POST /").to(door).status(), 200);
     drop(flood);
-    until("eve's streams have ended", async || eve.to(door).status() == 200).await;
+    until("eve's streams have ended", async || listen() == 200).await;
     // The node would close another caller's connection after this many resets.
     for _ in 0..500 {
         let sent = eve.clone().header(HOLD, "1").send(&door.address).unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::response::Parts;
 use axum::http::{Method, Request, Response, StatusCode, header};
 use bytes::Bytes;
-use cmtp_base::{HttpClientOptions, Proxy};
+use cmtp_base::{HttpClientOptions, proxy_for};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -42,7 +42,7 @@ impl Client {
             program: "cmtpd",
             timeout: Some(REQUEST_TIMEOUT),
             follows_redirects: false,
-            uses_proxy: Proxy::for_url(directory).is_some(),
+            uses_proxy: proxy_for(directory).is_some(),
             uses_tls: true,
         };
         Self { agent: options.agent(), retry_after }

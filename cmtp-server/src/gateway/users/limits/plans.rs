@@ -34,12 +34,12 @@ impl UserLimits {
         Self::default().replaced(rate.map(RequestRate::from), in_flight, daily_bytes)
     }
 
-    /// [DOR-46] Returns the defaults for an API that checks its own credentials. An address may be a whole
-    /// company, so they only protect the node. Requests and listeners together fit the half of `door-streams`
-    /// that one address can have.
+    /// [DOR-46] Returns the defaults for an API that checks its own credentials. An address may be a whole company,
+    /// so they only protect the node. The daily bytes stay, because they protect its disk. Requests and listeners
+    /// together fit the half of `door-streams` that one address can have.
     pub(crate) fn for_addresses() -> Self {
         let rate = NonZeroU32::new(2000).map(RequestRate::from);
-        Self::default().replaced(rate, NonZeroU32::new(1024), NonZeroU64::new(100 << 30))
+        Self::default().replaced(rate, NonZeroU32::new(1024), None)
     }
 
     pub(crate) fn replaced(

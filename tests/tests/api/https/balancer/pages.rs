@@ -102,17 +102,21 @@ fn event_streams_take_no_place_from_requests() {
     let public = Public::new("concurrency = 2\n");
     let listen = || public.stream(public.call("GET /events")).0;
     let mut streams = vec![listen(), listen()];
-    let third = public.call("GET /events").header(HOLD, "1").send(&public.door.address).unwrap();
-    let mut held = public.scene.upstream.held();
-    held.begin_events(&[]);
-    let rejected = third.response().unwrap().finish().unwrap();
+    let try_third = || {
+        let sent = public.call("GET /events").header(HOLD, "1").send(&public.door.address).unwrap();
+        let mut held = public.scene.upstream.held();
+        held.begin_events(&[]);
+        (sent.response().unwrap(), held)
+    };
+    let (third, held) = try_third();
+    let rejected = third.finish().unwrap();
     assert!(rejected.status() == 429 && rejected.text().contains("2 event streams"), "{rejected}");
     held.assert_closed();
     let _answer = public.stream(public.call("POST /chat"));
     public.link(&public.call("POST /orders"));
     streams.iter_mut().for_each(|stream| stream.pass("data: 1\n\n"));
     streams.pop().unwrap().pass("");
-    listen();
+    until("its place is free", || (try_third().0.head.status() == 200).then_some(()));
 }
 
 #[test]

@@ -86,13 +86,13 @@ const EXTERNAL: &str = "external = true";
 #[test]
 fn the_proxy_looks_up_a_providers_name_and_its_rejection_is_explained() {
     let proxy = Proxy::start();
-    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("sesame")]);
+    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("ses%61me")]);
     public.proof(&public.link(&public.call("POST /chat").body("hello")));
     let arrived = public.scene.upstream.take_one();
     assert!(arrived.header("host").starts_with("provider.invalid:"), "{arrived}");
     assert!(arrived.values("proxy-authorization").is_empty());
 
-    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("mistyped")]);
+    let public = start("", EXTERNAL, "provider.invalid", &[OPT_IN, &proxy.variable("a@mistyped")]);
     let response = public.send(&public.call("POST /chat"));
     assert!(response.status() == 503 && response.problem()["outcome-unknown"].is_null());
     assert_has(&public.scene.node.await_log("got the status 407"), &["CONNECT provider.invalid:"]);
@@ -107,6 +107,7 @@ fn one_rule_chooses_the_proxy_for_providers_keys_and_timestamps() {
         (EXTERNAL, &[], [false, false, true]),
         (EXTERNAL, &["CMTPD_USE_PROXY=false"], [false, false, true]),
         (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.0.0/8"], [false; 3]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.*"], [false; 3]),
         (EXTERNAL, &[OPT_IN, "no_proxy=localhost, 0.0.0.0"], [false; 3]),
     ] {
         let proxy = Proxy::start();

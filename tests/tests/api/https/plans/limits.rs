@@ -190,6 +190,8 @@ fn a_rate_with_a_period_rejects_at_once_and_outlasts_a_reload() {
     public.reload(|config| config.replace("3/day", "4/hour"));
     assert_eq!(public.send(&write).status(), 200);
     assert_limit(&public.send(&write), "4 requests per hour (rate)");
+    public.reload(|config| config.replace("4/hour", "1/minute"));
+    assert!(public.send(&write).header("retry-after").parse::<u64>().unwrap() <= 61);
     public.link(&public.call("POST /"));
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_base::{HttpClientOptions, Proxy};
+use cmtp_base::{HttpClientOptions, proxy_for};
 use cmtp_client::printable;
 use cmtp_codec::http::is_loopback_host;
 use serde_json::Value;
@@ -101,7 +101,7 @@ fn exchange(method: Method, uri: Uri, body: Option<(&str, String)>) -> anyhow::R
         program: "cmtp",
         timeout: Some(TIMEOUT),
         follows_redirects: false,
-        uses_proxy: Proxy::for_url(&uri.to_string()).is_some(),
+        uses_proxy: proxy_for(&uri.to_string()).is_some(),
         uses_tls: uri.scheme_str() == Some("https"),
     }
     .agent();
