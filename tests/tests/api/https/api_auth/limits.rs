@@ -35,7 +35,7 @@ fn an_office_at_one_address_needs_no_setting() {
     // [DOR-46]
     let config = CONFIG.replace("[https]", AUTH_API).replace("rate = 100000\n", "");
     let public = Public::with_config(&config, None);
-    let user = |number: usize, line| Call::new(line).header("cookie", &format!("session={number}"));
+    let user = |number: usize, line| with(&format!("sk_{number}"), line);
     let open = |number| public.stream(user(number, ["GET /events", "POST /chat"][number % 2])).0;
     let mut streams = Vec::from_iter((0..140).map(open));
     assert_eq!(public.send(&user(140, "GET /page")).status(), 200);
