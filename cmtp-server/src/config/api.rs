@@ -411,8 +411,12 @@ impl Config {
     /// Lets the APIs from [`Config::add_api`] check their own credentials, as `cmtpd serve --auth api`
     /// does.
     pub fn leave_auth_to_added_apis(&mut self) {
-        let apis = self.routes.iter_mut().filter_map(|route| route.to.api_mut());
-        for api in apis.filter(|api| api.is_added) {
+        for route in &mut self.routes {
+            let is_http = matches!(route.to, Destination::Http(_));
+            let Some(api) = route.to.api_mut().filter(|api| api.is_added) else { continue };
+            if is_http {
+                api.client_address = ClientAddress::OfListener;
+            }
             api.checks_credentials = true;
             api.idempotency_key = IdempotencyKey::PassForListener;
         }

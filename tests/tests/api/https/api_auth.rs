@@ -7,6 +7,7 @@ mod links;
 mod paths;
 
 use std::fs;
+use std::net::IpAddr;
 use std::process::Command;
 
 use cmtp_tests::cluster::succeeds;
@@ -106,6 +107,8 @@ fn the_flag_is_all_that_an_api_with_its_own_tokens_needs() {
         [request.header("authorization"), request.header("idempotency-key")],
         ["Bearer own", "7"]
     );
+    // [HTP-39]
+    assert!(request.header("x-forwarded-for").parse::<IpAddr>().unwrap().is_loopback());
 }
 
 #[test]
