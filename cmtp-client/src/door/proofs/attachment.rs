@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use cmtp_codec::stamp::StampFile;
 use uuid::Uuid;
 
-use crate::door::proofs::file::ProofFile;
+use crate::door::proofs::file::{ProofFile, UNFINISHED};
 
 /// A file whose name is that of a complete proof with a suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Attachment {
             Self::Inclusion => ".tlog-proof",
             Self::KeyList => ".key-list",
             Self::Link => ".link",
-            Self::Unfinished => ".tmp",
+            Self::Unfinished => UNFINISHED,
         }
     }
 }

@@ -8,8 +8,6 @@ use std::time::SystemTime;
 
 use uuid::Uuid;
 
-use crate::door::proofs::attachment::Attachment;
-
 /// A number that stands for one user of a shared door, or 0 for a proof whose user is not known.
 pub(crate) type Owner = u64;
 
@@ -88,7 +86,7 @@ impl ProofFile {
 
     /// Writes the whole file. It gets its name only then, because other programs may read it at once.
     pub(super) fn write(&self, directory: &Path, proof: &[u8]) -> io::Result<()> {
-        let unfinished = Attachment::Unfinished.path(directory, self.id);
+        let unfinished = directory.join(Self::name(self.id, true) + UNFINISHED);
         let written = create_private(&unfinished).and_then(|mut file| file.write_all(proof));
         written.and_then(|()| fs::rename(&unfinished, self.path(directory))).inspect_err(|_| {
             let _missing = fs::remove_file(&unfinished);
@@ -114,5 +112,7 @@ fn parse_name(name: &str) -> Option<(Uuid, bool)> {
 
 const COMPLETE: &str = ".cmtp";
 const PARTIAL: &str = ".cmtp.part";
+/// It follows the name of a proof that is being written.
+pub(super) const UNFINISHED: &str = ".tmp";
 /// The block size of common file systems, in bytes.
 pub(super) const BLOCK: u64 = 4096;

@@ -21,8 +21,10 @@ use crate::access::key_history::KeyHistory;
 use crate::clock::{self, Micros};
 use crate::config::{ApiKey, ApiKeyFile, Config};
 use crate::gateway::users::credentials::key_file::KeyFile;
-use crate::gateway::users::key_headers::{take_keys, take_provider_keys};
+use crate::gateway::users::headers::remove_values;
+use crate::gateway::users::key_headers::take_provider_keys;
 use crate::gateway::users::misplaced::{check_no_key, check_no_token};
+use crate::gateway::users::password::basic_key;
 use crate::gateway::users::strangers::Stranger;
 use crate::telemetry::AccessRecord;
 
@@ -447,6 +449,21 @@ pub(crate) fn check_no_known_key(request: &Request, stranger: Stranger<'_>) -> R
     check_no_key(request, |hash: &str| check.get_or_init(|| stranger.apis.key_check())(hash))
 }
 
+/// [DOR-11] Removes the door's API keys from the usual headers. They must not reach the service.
+fn take_keys(headers: &mut HeaderMap) -> Vec<Vec<u8>> {
+    let key_in = |value: &HeaderValue| {
+        let key = bearer(value).map_or(value.as_bytes(), str::as_bytes);
+        key.starts_with(ApiKey::PREFIX.as_bytes())
+            .then(|| key.to_vec())
+            .or_else(|| basic_key(value))
+    };
+    let mut keys = Vec::new();
+    for name in [header::PROXY_AUTHORIZATION, header::AUTHORIZATION, X_API_KEY] {
+        remove_values(headers, &name, |value| key_in(value).map(|key| keys.push(key)).is_some());
+    }
+    keys
+}
+
 /// Returns the bearer token in the header `name`. With two values, door and service might each
 /// read another.
 pub(crate) fn only_bearer<'a>(
@@ -465,7 +482,7 @@ pub(crate) fn has_bearer(headers: &HeaderMap) -> bool {
     names.iter().any(|name| headers.get(name).and_then(bearer).is_some())
 }
 
-pub(super) fn bearer(value: &HeaderValue) -> Option<&str> {
+fn bearer(value: &HeaderValue) -> Option<&str> {
     let (scheme, token) = value.to_str().ok()?.split_once([' ', '\t'])?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

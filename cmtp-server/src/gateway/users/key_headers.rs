@@ -1,14 +1,12 @@
-//! The headers that carry a credential, and the removal of the door's own API keys from them.
+//! The headers besides `authorization` in which clients send an API key or a token.
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cmtp_client::door::InlineProof;
 use cmtp_codec::http::with_hyphens;
 
 use crate::config::ApiKey;
-use crate::gateway::users::credentials::{X_API_KEY, bearer};
 use crate::gateway::users::headers::remove_values;
-use crate::gateway::users::password::basic_key;
 
 /// An extension of a request whose API key came in a header that [`take_provider_keys`] reads.
 #[derive(Clone)]
@@ -22,21 +20,6 @@ pub(super) fn is_key_header(name: &str) -> bool {
 
 pub(super) fn is_csrf(name: &str) -> bool {
     name.contains("csrf") || name.contains("xsrf")
-}
-
-/// [DOR-11] Removes the door's API keys from the usual headers. They must not reach the service.
-pub(super) fn take_keys(headers: &mut HeaderMap) -> Vec<Vec<u8>> {
-    let key_in = |value: &HeaderValue| {
-        let key = bearer(value).map_or(value.as_bytes(), str::as_bytes);
-        key.starts_with(ApiKey::PREFIX.as_bytes())
-            .then(|| key.to_vec())
-            .or_else(|| basic_key(value))
-    };
-    let mut keys = Vec::new();
-    for name in [header::PROXY_AUTHORIZATION, header::AUTHORIZATION, X_API_KEY] {
-        remove_values(headers, &name, |value| key_in(value).map(|key| keys.push(key)).is_some());
-    }
-    keys
 }
 
 /// [DOR-44] Removes the wanted API keys from the headers in which the SDKs of providers send a key.
