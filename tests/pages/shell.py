@@ -25,13 +25,15 @@ class Shell:
     """A bash with an empty home directory, which is also its working directory. It ends with the test.
 
     `substitutions` replace the page's placeholders. `replies` has the input for each prompt, or a function of the
-    prompt's match that returns the input or None.
+    prompt's match that returns the input or None. A reply is only for a command that waits. To get a value from the
+    output of an earlier command, read `transcript`.
     """
 
     def __init__(self, test, home, path=(), **variables):
         self.home = Path(home)
         self.home.mkdir(exist_ok=True)
         self.substitutions, self.replies, self.logs = {}, dict(REPLIES), []
+        self.transcript = ""
         search = os.pathsep.join([*map(str, path), os.environ["CMTP_BIN"], os.environ["PATH"]])
         environment = {"HOME": self.home, "PATH": search, "LANG": "C.UTF-8", "NO_COLOR": "1", **variables}
         self.terminal, inner = os.openpty()
@@ -109,6 +111,7 @@ class Shell:
             output = received.decode(errors="replace").replace("\r\n", "\n")
             if end := re.search(r"\n=====(\d+)=====\n", output):
                 print(output[: end.start()])
+                self.transcript += output[: end.start()]
                 return int(end[1]), output[: end.start()]
             for prompt, reply in self.replies.items():
                 if found := re.compile(prompt).search(output, answered):

@@ -208,12 +208,11 @@ class Guides(Page):
             shell.run("guides/oidc.md", "--token")
 
     def test_personas(self):
-        shell, words = self.shell(), []
+        shell = self.shell()
         shell.start("cmtpd serve")
         # An unlocked identity is in the kernel's keyring, which outlives the test.
         self.addCleanup(shell.attempt, "for home in ~/.config/cmtp ~/second ~/third; do CMTP_HOME=$home cmtp id lock; done")
-        shell.replies[r"(?s) 1\. .*24\. \w+\n"] = lambda found: words.extend(re.findall("[a-z]+", found[0]))
-        shell.replies["Type the 24 words"] = lambda _: " ".join(words)
+        shell.replies["Type the 24 words"] = lambda _: " ".join(re.findall(r"(?m)^ ?\d+\. (\w+)$", shell.transcript))
         steps = {"on another host": lambda: shell.type("export CMTP_HOME=~/second")}
         main, *_, restored, _ = re.findall(r"did:key:\w+", shell.run("guides/personas.md", "cmtp id new", before=steps))
         self.assertEqual(restored, main)
