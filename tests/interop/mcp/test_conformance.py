@@ -9,6 +9,10 @@ from world import CURRENT, MODULES, NODE_JS, PREVIOUS, Node, Server
 SUITE = MODULES / "@modelcontextprotocol/conformance/dist/index.js"
 # The example server accepts any Host. A node and a door accept only their own.
 DIFFERENCES = {"typescript-everything": {"dns-rebinding-protection localhost-host-rebinding-rejected": (["FAILURE"], ["SUCCESS"])}}
+# [MCP-13] The node denies `tasks/list` and unknown tasks itself, where the current revision expects "method not found".
+DENIED = ["tasks-dispatch-and-envelope sep-2663-tasks-result-removed-method-not-found", "tasks-dispatch-and-envelope tasks-removed-tasks-list"]
+# [DOR-31] For the listener's anonymous caller, that denial is a 401, whose body is no JSON-RPC message.
+CHALLENGED = ["tasks-capability-negotiation wire-schema-valid", "tasks-dispatch-and-envelope wire-schema-valid"]
 
 
 def results(world, url, revision):
@@ -34,7 +38,8 @@ def test_the_results_are_those_of_the_server(world, sdk, revision):
     passed = sum(statuses.count("SUCCESS") for statuses in direct.values())
     print(f"{passed} of {sum(map(len, direct.values()))} checks pass directly")
     assert passed >= 40
-    for url in [node.origin, node.quic_door()]:
+    for url, names in [(node.origin, DENIED + CHALLENGED), (node.quic_door(), DENIED)]:
+        denied = dict.fromkeys(names if revision == CURRENT else [], (["SUCCESS"], ["FAILURE"]))
         through = results(world, url, revision)
         different = {name: (direct.get(name), through.get(name)) for name in direct | through if direct.get(name) != through.get(name)}
-        assert different == DIFFERENCES.get(sdk, {}), url
+        assert different == DIFFERENCES.get(sdk, {}) | denied, url
