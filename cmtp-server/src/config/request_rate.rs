@@ -18,7 +18,6 @@ pub(crate) struct RequestRate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     name: &'static str,
-    /// A divisor of the seconds of a day.
     pub(crate) seconds: u64,
 }
 

@@ -179,7 +179,7 @@ impl Account {
         if old.period == new.period {
             usage.requests.set_limit(new.request_rate(), now);
         } else {
-            // The requests of a day would block a rate for each second for hours.
+            // A meter has one period. A whole day's count would also block a shorter period for hours.
             let used = usage.requests.used(now).min(new.request_rate().burst);
             usage.requests = Meter::new(new.request_rate());
             usage.requests.charge(used, now);

@@ -61,19 +61,15 @@ impl UserLimits {
         RequestRate { count: self.rate, period: self.period }
     }
 
-    /// Returns the rate for a whole day, because a meter needs the same period for all limits.
     pub(super) fn request_rate(self) -> Rate {
-        let count = u64::from(self.rate.get());
-        let (burst, seconds) = match self.period {
-            Some(period) => (count, period.seconds),
-            None => (request_rate(self.rate).burst, 1),
-        };
-        Rate { burst, tokens: count * (DAY / seconds), period: DAY * SECOND }
+        let Some(period) = self.period else { return request_rate(self.rate) };
+        let tokens = u64::from(self.rate.get());
+        Rate { burst: tokens, tokens, period: period.seconds * SECOND }
     }
 
     pub(super) fn byte_rate(self) -> Rate {
         let tokens = self.daily_bytes.get();
-        Rate { burst: tokens, tokens, period: DAY * SECOND }
+        Rate { burst: tokens, tokens, period: 86_400 * SECOND }
     }
 }
 
@@ -111,6 +107,3 @@ pub(crate) fn request_rate(rate: NonZeroU32) -> Rate {
     let tokens = u64::from(rate.get());
     Rate { burst: 2 * tokens, tokens, period: SECOND }
 }
-
-/// In seconds.
-const DAY: u64 = 86_400;
