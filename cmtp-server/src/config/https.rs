@@ -55,7 +55,7 @@ pub struct HttpsSettings {
     pub stop_delay_ms: Option<u64>,
     /// Requests a second for each user.
     pub rate: Option<NonZeroU32>,
-    /// Requests in flight for each user, and again WebSockets and event streams.
+    /// Requests in flight for each user. As many WebSockets and event streams may be open.
     pub concurrency: Option<NonZeroU32>,
     /// Bytes that each user may transfer a day.
     pub daily_bytes: Option<NonZeroU64>,

@@ -103,7 +103,7 @@ impl Site {
         // An inline proof hides the type of its response.
         let has_events = wants_events || is_events(response.headers().get(header::CONTENT_TYPE));
         match has_events && method == Method::GET && !is_websocket && !has_length(&response) {
-            true => Box::pin(permit.listen()).await?,
+            true => Box::pin(permit.move_to_stream_slot()).await?,
             false => permit.note_response(&response),
         }
         // [DOR-36] Anyone who sees such a link gets the proof.

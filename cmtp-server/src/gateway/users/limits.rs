@@ -63,7 +63,7 @@ pub(crate) struct Account {
     usage: Mutex<Usage>,
     slots: Slots,
     /// [DOR-46] The places of event streams and WebSockets, which may be idle for hours.
-    listeners: Slots,
+    stream_slots: Slots,
     delays: Arc<DelayLog>,
     /// Held while a part of a proof is read, whose size is not known before.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -155,7 +155,7 @@ impl Account {
         Self {
             usage: Mutex::new(Usage { limits, requests, bytes: Meter::new(limits.byte_rate()) }),
             slots: Slots::new(limits.in_flight),
-            listeners: Slots::new(limits.in_flight),
+            stream_slots: Slots::new(limits.in_flight),
             delays,
             turn: Arc::default(),
             exclusive: Arc::default(),
@@ -186,7 +186,7 @@ impl Account {
         }
         usage.bytes.set_limit(new.byte_rate(), now);
         self.slots.resize(old.in_flight, new.in_flight);
-        self.listeners.resize(old.in_flight, new.in_flight);
+        self.stream_slots.resize(old.in_flight, new.in_flight);
     }
 
     /// Admits a request. If it exceeds the rate or the concurrency, it waits for its turn, because a browser
@@ -208,7 +208,7 @@ impl Account {
                 Full::Listener => too_many(CROWDED.to_owned(), Duration::ZERO),
             })?;
             let slot = match size.is_websocket {
-                true => self.wait_to_listen().await?,
+                true => self.wait_for_stream_slot().await?,
                 false => self.wait_for_slot().await?,
             };
             if limits.period.is_none() {
@@ -257,10 +257,10 @@ impl Account {
         }
     }
 
-    /// Waits briefly for the place of a listener. A page that reloads frees its earlier one.
-    async fn wait_to_listen(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let place = timeout(LISTEN_WAIT, self.listeners.acquire()).await;
-        place.ok().and_then(Result::ok).ok_or_else(|| too_many_listeners(self.limits()))
+    /// Waits briefly for one of `stream_slots`. A page that reloads frees its earlier one.
+    async fn wait_for_stream_slot(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let place = timeout(STREAM_SLOT_WAIT, self.stream_slots.acquire()).await;
+        place.ok().and_then(Result::ok).ok_or_else(|| too_many_streams(self.limits()))
     }
 
     /// Fails if all slots belong to streams that make too little progress to be downloads.
@@ -334,9 +334,9 @@ impl Account {
 }
 
 impl Permit {
-    /// [DOR-46] Moves a read whose response is an event stream from the requests to the listeners.
-    pub(crate) async fn listen(&self) -> Result<(), Problem> {
-        let place = self.account.wait_to_listen().await?;
+    /// [DOR-46] Moves a read whose response is an event stream to a slot for streams, and frees its first slot.
+    pub(crate) async fn move_to_stream_slot(&self) -> Result<(), Problem> {
+        let place = self.account.wait_for_stream_slot().await?;
         *self.slot.lock() = place;
         Ok(())
     }
@@ -378,7 +378,7 @@ fn too_many_at_once(limits: UserLimits) -> Problem {
     .with_word(ErrorWord::Concurrency)
 }
 
-fn too_many_listeners(limits: UserLimits) -> Problem {
+fn too_many_streams(limits: UserLimits) -> Problem {
     let max = limits.in_flight;
     too_many(
         format!(
@@ -404,7 +404,7 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Time after which a wait is worth a warning.
 const NOTICED_WAIT: Duration = Duration::from_secs(1);
 /// An event stream has a request's slot for this time, so it must be short.
-const LISTEN_WAIT: Duration = Duration::from_secs(2);
+const STREAM_SLOT_WAIT: Duration = Duration::from_secs(2);
 /// Time in which streams must move [`PROGRESS_MIN`] bytes, for a request to keep waiting for their end.
 const STALL_WAIT: Duration = Duration::from_secs(10);
 const PROGRESS_MIN: u64 = 256 << 10;

@@ -32,7 +32,7 @@ pub(crate) struct RequestSize {
     pub(crate) body: Option<u64>,
     /// Whether its account is an address, so that its sender may have any number of queues.
     pub(crate) counts_by_address: bool,
-    /// Whether it waits for the place of a listener.
+    /// Whether it opens a WebSocket, which takes no slot from other requests.
     pub(crate) is_websocket: bool,
 }
 

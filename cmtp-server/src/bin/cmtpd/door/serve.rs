@@ -77,7 +77,7 @@ pub(super) struct Serve {
     /// Requests a second for each user; a burst may have twice as many [default: 50]
     #[arg(long, value_name = "COUNT")]
     rate: Option<NonZeroU32>,
-    /// Requests in flight for each user, and again WebSockets and event streams [default: 64]
+    /// Requests in flight for each user; as many WebSockets and event streams may be open [default: 64]
     #[arg(long, value_name = "COUNT")]
     concurrency: Option<NonZeroU32>,
     /// Bytes that each user may transfer a day, at least 1MB [default: 10GiB]

@@ -16,7 +16,7 @@ use crate::share::bucket::Rate;
 pub struct UserLimits {
     /// Requests a second. A burst may have twice as many. Default: 50.
     pub rate: NonZeroU32,
-    /// Requests in flight, and again event streams and WebSockets. Default: 64.
+    /// Requests in flight. As many event streams and WebSockets may be open. Default: 64.
     pub in_flight: NonZeroU32,
     /// Bytes of requests and responses a day. Default: 10 GiB.
     pub daily_bytes: NonZeroU64,
@@ -35,7 +35,7 @@ impl UserLimits {
     }
 
     /// [DOR-46] Returns the defaults for an API that checks its own credentials. An address may be a whole company,
-    /// so they only protect the node. The daily bytes stay, because they protect its disk. Requests and listeners
+    /// so they only protect the node. The daily bytes stay, because they protect its disk. Requests and streams
     /// together fit the half of `door-streams` that one address can have.
     pub(crate) fn for_addresses() -> Self {
         let rate = NonZeroU32::new(2000).map(RequestRate::from);
