@@ -1,4 +1,4 @@
-//! The HTTP client below object_store, which prepares two kinds of response for that library.
+//! The HTTP client below object_store. It applies `NO_PROXY`, and prepares two kinds of response for that library.
 //!
 //! The library rejects a whole listing if one name is no valid path, and it retries a 429 too soon.
 
@@ -6,10 +6,11 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use object_store::ClientOptions;
+use cmtp_base::bypasses_proxy;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
+use object_store::{ClientConfigKey, ClientOptions};
 
 use crate::archive::bucket::is_plain;
 
@@ -17,7 +18,11 @@ use crate::archive::bucket::is_plain;
 pub(super) struct Connector;
 
 #[derive(Debug)]
-struct Transport(HttpClient);
+struct Transport {
+    client: HttpClient,
+    /// Set if `client` takes its proxy from the variables.
+    direct: Option<HttpClient>,
+}
 
 /// The facts about a page of a listing that the library drops. It is an extension of the response.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +35,14 @@ pub(super) struct PageFacts {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Transport(ReqwestConnector::default().connect(options)?)))
+        let connect = |options: &ClientOptions| ReqwestConnector::default().connect(options);
+        let has_own_proxy = options.get_config_value(&ClientConfigKey::ProxyUrl).is_some();
+        // The library has no setting for no proxy, but one for a proxy that no host uses.
+        let unused =
+            || options.clone().with_proxy_url("http://localhost").with_proxy_excludes(ALL_HOSTS);
+        let direct =
+            (!has_own_proxy && ureq::Proxy::try_from_env().is_some()).then(|| connect(&unused()));
+        Ok(HttpClient::new(Transport { client: connect(options)?, direct: direct.transpose()? }))
     }
 }
 
@@ -39,7 +51,8 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let query = request.uri().query().unwrap_or_default();
         let is_listing = query.split('&').any(|it| it == "list-type=2");
-        let response = self.0.execute(request).await?;
+        let direct = self.direct.as_ref().filter(|_| bypasses_proxy(&request.uri().to_string()));
+        let response = direct.unwrap_or(&self.client).execute(request).await?;
         if response.status() == 429 {
             tokio::time::sleep(RATE_PAUSE).await;
         }
@@ -98,6 +111,7 @@ fn is_path(name: &str) -> bool {
     is_plain(name) && name.split('/').all(|it| !["", ".", ".."].contains(&it))
 }
 
+const ALL_HOSTS: &str = "*, 0.0.0.0/0, ::/0";
 /// Cloudflare R2 allows one write a second for each name.
 const RATE_PAUSE: Duration = Duration::from_secs(1);
 const COLD_CLASSES: [&str; 3] = ["GLACIER", "DEEP_ARCHIVE", "ARCHIVE"];

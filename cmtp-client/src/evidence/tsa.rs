@@ -1,20 +1,24 @@
 //! The client of a timestamp authority (RFC 3161 section 3.4).
 
 mod pace;
+mod plain_proxy;
 mod queue;
 
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use std::{fmt, thread};
 
-use cmtp_base::{HttpClientOptions, clock, entropy, proxy_for, text, without_password};
+use cmtp_base::{
+    HttpClientOptions, clock, entropy, proxy_for, retry_after, text, without_password,
+};
 use cmtp_codec::Digest;
 use cmtp_pki::{Roots, Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
 use cmtp_view::printable;
 use tokio::sync::oneshot;
-use ureq::http::{Response, StatusCode, Uri, header};
+use ureq::ProxyProtocol;
+use ureq::http::{Response, StatusCode, Uri};
 
 pub use self::queue::{TsaPriority, TsaQueue};
 
@@ -104,19 +108,27 @@ impl Tsa {
     }
 
     fn post(&self, request: &[u8]) -> Result<Vec<u8>, Failure> {
+        let proxy = proxy_for(&self.url.to_string());
         let options = HttpClientOptions {
             program: "cmtp",
             timeout: Some(TIMEOUT),
             // [TSP-8] A redirect would lead to an authority that the user has not named.
             follows_redirects: false,
-            uses_proxy: proxy_for(&self.url.to_string()).is_some(),
+            uses_proxy: proxy.is_some(),
             uses_tls: self.url.scheme_str() == Some("https"),
         };
-        let sent = options
-            .agent()
-            .post(&self.url)
-            .content_type("application/timestamp-query")
-            .send(request);
+        let sent = options.agent().post(&self.url).content_type(QUERY_TYPE).send(request);
+        let sent = match (sent, proxy) {
+            // Squid opens tunnels only to the port of HTTPS, and most authorities have an http:// URL.
+            (Err(ureq::Error::ConnectProxyFailed(cause)), Some(proxy))
+                if cause.contains("403")
+                    && !options.uses_tls
+                    && proxy.protocol() == ProxyProtocol::Http =>
+            {
+                plain_proxy::post(&proxy, &self.url, request).map_err(ureq::Error::Io)
+            }
+            (sent, _) => sent,
+        };
         let mut response = sent.map_err(|error| self.unreachable(error))?;
         if !response.status().is_success() {
             let limit = Limit::of(&response);
@@ -139,8 +151,7 @@ impl Tsa {
 
 impl Limit {
     fn of<B>(response: &Response<B>) -> Option<Self> {
-        let asked = response.headers().get(header::RETRY_AFTER);
-        let asked = asked.and_then(|it| retry_after(it.to_str().ok()?));
+        let asked = retry_after(response.headers());
         let is_temporary = match response.status() {
             StatusCode::TOO_MANY_REQUESTS => true,
             StatusCode::SERVICE_UNAVAILABLE => asked.is_some(),
@@ -210,15 +221,6 @@ pub enum TsaError {
     },
 }
 
-/// RFC 9110 section 10.2.3: the value is a number of seconds, or a date.
-fn retry_after(value: &str) -> Option<Duration> {
-    let until_date = || {
-        let date =
-            httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs();
-        Some(date.saturating_sub(clock::now_seconds()))
-    };
-    value.trim().parse().ok().or_else(until_date).map(Duration::from_secs)
-}
-
+const QUERY_TYPE: &str = "application/timestamp-query";
 /// A third of the time that a node has for an export.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -381,7 +381,8 @@ fn new_client(url: &HttpsUrl) -> Result<Client, HttpsError> {
     #[cfg(target_os = "linux")]
     let builder = builder.tcp_user_timeout(None);
     // A proxy's loopback is not ours, and it would get the token of an http:// URL.
-    Ok(if url.is_loopback() { builder.no_proxy() } else { builder }.build()?)
+    let is_direct = url.is_loopback() || cmtp_base::bypasses_proxy(&url.origin());
+    Ok(if is_direct { builder.no_proxy() } else { builder }.build()?)
 }
 
 /// Sends a request whose response is no proof, and reads up to `max` bytes of that. Its head must arrive within `limit`.

@@ -1,10 +1,13 @@
 //! Blocking HTTP clients for witnesses, logs, identity providers and DID documents.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ureq::Agent;
+use ureq::http::header::{HeaderMap, RETRY_AFTER};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+use crate::clock;
 
 /// The options of a blocking HTTP client. None has a default, so that each caller decides.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,17 @@ impl HttpClientOptions<'_> {
         }
         config.build().into()
     }
+}
+
+/// Returns the pause that a response asks for.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    // RFC 9110 section 10.2.3: the value is a number of seconds, or a date.
+    let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let until_date = || {
+        let date = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Some(date.as_secs().saturating_sub(clock::now_seconds()))
+    };
+    value.parse().ok().or_else(until_date).map(Duration::from_secs)
 }
 
 /// Returns a TLS configuration that trusts the system's root certificates, or those in

@@ -27,13 +27,13 @@ pub mod text;
 mod urls;
 
 #[cfg(feature = "http")]
-pub use crate::http_client::{HttpClientOptions, system_tls};
+pub use crate::http_client::{HttpClientOptions, retry_after, system_tls};
 pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[doc(hidden)]
 pub use crate::plural::count;
 #[cfg(feature = "http")]
-pub use crate::proxy::proxy_for;
+pub use crate::proxy::{bypasses_proxy, proxy_for};
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 pub use crate::urls::without_password;

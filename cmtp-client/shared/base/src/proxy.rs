@@ -9,14 +9,22 @@ use ureq::{Proxy, ProxyProtocol};
 
 /// Returns the proxy in the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY` that is set, unless it is SOCKS.
 ///
-/// There is none for a host that `NO_PROXY` lists, and none for this machine, because a proxy's loopback is not ours.
+/// There is none for a URL that [bypasses](bypasses_proxy) it.
 pub fn proxy_for(url: &str) -> Option<Proxy> {
-    let url: Uri = url.parse().ok()?;
     let proxy = Proxy::try_from_env()?;
     let is_http = matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
+    (is_http && !bypasses_proxy(url)).then_some(proxy)
+}
+
+/// Returns whether a proxy is set, but must not get a request for `url`. Every HTTP client follows this rule.
+///
+/// That is so for a host that `NO_PROXY` lists, and for this machine, because a proxy's loopback is not ours.
+pub fn bypasses_proxy(url: &str) -> bool {
+    let Some(proxy) = Proxy::try_from_env() else { return false };
+    let Ok(url) = url.parse::<Uri>() else { return true };
     let list = env::var("NO_PROXY").or_else(|_unset| env::var("no_proxy")).unwrap_or_default();
     // The first library reads wildcards, and the second reads networks and subdomains.
-    (is_http && !proxy.is_no_proxy(&url) && !is_direct(&url, &list)).then_some(proxy)
+    proxy.is_no_proxy(&url) || is_direct(&url, &list)
 }
 
 fn is_direct(url: &Uri, no_proxy: &str) -> bool {

@@ -6,15 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::response::Parts;
-use axum::http::{Method, Request, Response, StatusCode, header};
+use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use cmtp_base::{HttpClientOptions, proxy_for};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
-use jiff::fmt::rfc2822::DateTimeParser;
 use parking_lot::Mutex;
-
-use crate::clock;
 
 /// The HTTP client that the rest of the node uses, with the system's roots and proxy.
 pub(super) struct Client {
@@ -74,7 +71,9 @@ impl HttpClient for Client {
             if let Some(error) = HttpError::of(&head, &body, is_post) {
                 return Err(instant_acme::Error::Other(error.into()));
             }
-            if let Some(delay) = delay(&head).filter(|_| head.status.is_success()) {
+            if let Some(delay) =
+                cmtp_base::retry_after(&head.headers).filter(|_| head.status.is_success())
+            {
                 *retry_after.0.lock() = Some(delay);
             }
             Ok(Response::from_parts(head, Full::new(Bytes::from(body))).into())
@@ -100,7 +99,11 @@ impl HttpError {
         if is_post && is_rejection && problem.is_some() {
             return None;
         }
-        Some(Self { status, retry_after: delay(head), detail: problem.and_then(|it| it.detail) })
+        Some(Self {
+            status,
+            retry_after: cmtp_base::retry_after(&head.headers),
+            detail: problem.and_then(|it| it.detail),
+        })
     }
 }
 
@@ -109,16 +112,6 @@ impl fmt::Display for HttpError {
         write!(f, "the authority responded with {}", self.status)?;
         self.detail.iter().try_for_each(|detail| write!(f, ": {detail}"))
     }
-}
-
-/// RFC 9110 section 10.2.3: `Retry-After` is a number of seconds, or a date.
-fn delay(head: &Parts) -> Option<Duration> {
-    let value = head.headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
-    let until_date = || {
-        let date = DateTimeParser::new().parse_timestamp(value).ok()?.as_second();
-        u64::try_from(date).ok()?.checked_sub(clock::now_seconds())
-    };
-    value.parse().ok().or_else(until_date).map(Duration::from_secs)
 }
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,6 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use cmtp_tests::authority::Authority;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::issuer::issuer;
 use cmtp_tests::witness::until;
@@ -52,11 +53,19 @@ fn relay(mut client: TcpStream, targets: &Mutex<Vec<String>>) -> io::Result<u64>
     if !head.iter().any(|it| it.ends_with("Basic bm9kZTpzZXNhbWU=")) {
         return client.write_all(b"HTTP/1.1 407 Who\r\n\r\n").map(|()| 0);
     }
-    let target = head[0].strip_prefix("CONNECT ").unwrap().split(' ').next().unwrap();
+    let url = head[0].split(' ').nth(1).unwrap();
+    let target = url.trim_start_matches("http://").split('/').next().unwrap();
+    // As Squid does for every port but that of HTTPS.
+    if head[0].starts_with("CONNECT plain.invalid:") {
+        return client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").map(|()| 0);
+    }
     targets.lock().unwrap().push(target.to_owned());
     let mut server =
         TcpStream::connect(format!("127.0.0.1:{}", target.rsplit(':').next().unwrap()))?;
-    client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n")?;
+    match head[0].starts_with("CONNECT ") {
+        true => client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n")?,
+        false => write!(server, "{}\r\n\r\n", head.join("\r\n"))?,
+    }
     let mut from_server = server.try_clone()?;
     thread::spawn(move || io::copy(&mut from_server, &mut client));
     io::copy(&mut reader, &mut server)
@@ -100,32 +109,50 @@ fn the_proxy_looks_up_a_providers_name_and_its_rejection_is_explained() {
 }
 
 #[test]
-fn one_rule_chooses_the_proxy_for_providers_keys_and_timestamps() {
+fn a_timestamp_passes_a_proxy_that_opens_no_tunnel() {
+    let proxy = Proxy::start();
+    let authority = Authority::start();
+    let url = authority.url().replace("127.0.0.1", "plain.invalid");
+    let before = format!("timestamp = {{ url = \"{url}\", interval-ms = 1000 }}\n");
+    let public = start(&before, "", "127.0.0.1", &[&proxy.variable("sesame")]);
+    assert_eq!(public.send(&public.call("GET /")).status(), 200);
+    until("the authority has a request", || authority.requests().pop());
+}
+
+#[test]
+fn one_rule_chooses_the_proxy_for_providers_keys_timestamps_and_s3() {
+    const S3: [&str; 3] =
+        ["AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b", "CMTPD_SKIP_ARCHIVE_CHECK=true"];
     for (route, variables, expected) in [
-        (EXTERNAL, &[OPT_IN][..], [true, true, true]),
-        ("", &[OPT_IN], [false, true, true]),
-        (EXTERNAL, &[], [false, false, true]),
-        (EXTERNAL, &["CMTPD_USE_PROXY=false"], [false, false, true]),
-        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.0.0/8"], [false; 3]),
-        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.*"], [false; 3]),
-        (EXTERNAL, &[OPT_IN, "no_proxy=localhost, 0.0.0.0"], [false; 3]),
+        (EXTERNAL, &[OPT_IN][..], [true; 4]),
+        ("", &[OPT_IN], [false, true, true, true]),
+        (EXTERNAL, &[], [false, false, true, true]),
+        (EXTERNAL, &["CMTPD_USE_PROXY=false"], [false, false, true, true]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.0.0/8"], [false; 4]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=0.0.*"], [false; 4]),
+        (EXTERNAL, &[OPT_IN, "no_proxy=localhost, 0.0.0.0"], [false; 4]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=*"], [false; 4]),
+        (EXTERNAL, &[OPT_IN, "NO_PROXY=10.0.0.0/8,corp.example"], [true; 4]),
     ] {
         let proxy = Proxy::start();
-        let servers = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [keys, stamps] = servers.each_ref().map(|it| it.local_addr().unwrap().port());
+        let servers = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [keys, stamps, s3] = servers.each_ref().map(|it| it.local_addr().unwrap().port());
         let before = format!(
-            "timestamp = {{ url = \"http://0.0.0.0:{stamps}/tsr\", interval-ms = 1000 }}\n{}",
+            "timestamp = {{ url = \"http://0.0.0.0:{stamps}/tsr\", interval-ms = 1000 }}\n\
+             archive = {{ url = \"s3://records/node\", interval-ms = 50 }}\n{}",
             issuer(&format!("https://0.0.0.0:{keys}/keys"))
         );
         let proxy_variable = proxy.variable("sesame");
-        let public = start(&before, route, "0.0.0.0", &[variables, &[&proxy_variable]].concat());
+        let endpoint = format!("AWS_ENDPOINT_URL=https://0.0.0.0:{s3}");
+        let variables = [variables, &[&proxy_variable, &endpoint], &S3].concat();
+        let public = start(&before, route, "0.0.0.0", &variables);
         assert_eq!(public.send(&public.call("GET /")).status(), 200);
         for server in &servers {
             server.set_nonblocking(true).unwrap();
             until("the node connects", || server.accept().ok());
         }
         let api = public.scene.upstream.url().rsplit(':').next().unwrap().parse().unwrap();
-        let relayed = [api, keys, stamps].map(|port| proxy.has_relayed(port));
+        let relayed = [api, keys, stamps, s3].map(|port| proxy.has_relayed(port));
         assert_eq!(relayed, expected, "{route} {variables:?}");
     }
 }
