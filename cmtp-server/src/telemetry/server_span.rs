@@ -1,6 +1,7 @@
 //! The span of a request, with the attributes of OpenTelemetry's conventions for HTTP.
 
 use cmtp_client::door::{ErrorWord, TraceParent};
+use cmtp_codec::http::grpc::Code;
 
 use crate::telemetry::record::{Facts, Subject};
 use crate::telemetry::spans::Span;
@@ -52,6 +53,8 @@ pub(super) fn end(mut span: Span, facts: &Facts) {
         span.set_text("cmtp.error", error.as_str());
     }
     if let Some(code) = facts.grpc_status {
+        span.set_text("rpc.status_code", &Code(code.into()).to_string());
+        // The conventions have deprecated this name, but dashboards use it.
         span.set_number("rpc.grpc.status_code", code.into());
     }
     // By the conventions, a server's span does not fail for the fault of its client.
