@@ -63,11 +63,13 @@ def make(new_file: Any) -> Any:
         file.case(text[:20], "Endpoint", input=text)
     for text in ["", "mcp", "//", "/mcp//", "/a//b", "/a/../b", "/.well-known/mcp", "/m%63p", "/mcp?a", "/é", "/a" * 9, "/a" + "a" * NAME_MAX]:
         file.case(text[:20], "Endpoint", "invalid", input=text)
-    for endpoint, other in [("/", "/mcp"), ("/v1/mcp/", "/v1/mcp")]:
+    for endpoint, other in [("/", "/mcp"), ("/v1/mcp/", "/v1/mcp//")]:
         requests = Requests(file, endpoint)
         for line in [f"POST {endpoint}", f"GET {endpoint}", f"DELETE {endpoint}", "GET /.well-known/a"]:
             requests.line(line)
         requests.line(f"POST {other}", "MCP-2")
+    for line in ["POST /v1/mcp", "GET /v1/mcp"]:
+        requests.line(line)
     requests = Requests(file, "/mcp")
     for add in (add_lines, add_messages, add_types, add_headers, add_texts, add_keys, add_shapes, add_names):
         add(requests)
@@ -75,9 +77,9 @@ def make(new_file: Any) -> Any:
 
 
 def add_lines(requests: Requests) -> None:
-    for line in ["GET /mcp", "OPTIONS /mcp", "DELETE /mcp", "POST /mcp?", "GET /.well-known/oauth-protected-resource/mcp/", "OPTIONS /.well-known/a"]:
+    for line in ["GET /mcp", "OPTIONS /mcp", "DELETE /mcp", "POST /mcp?", "POST /mcp/", "GET /mcp/", "GET /.well-known/oauth-protected-resource/mcp/", "OPTIONS /.well-known/a"]:
         requests.line(line)
-    for path in ["/", "/mcp/", "/MCP", "/m%63p", "/mcp;a", "/mcp/tools/call/search", "/messages", "/.well-known/a", "/mcp?name=refund", "/mcp?_method=DELETE"]:
+    for path in ["/", "/mcp//", "/MCP", "/m%63p", "/mcp;a", "/mcp/tools/call/search", "/messages", "/.well-known/a", "/mcp?name=refund", "/mcp?_method=DELETE"]:
         requests.line(f"POST {path}", "MCP-2")
     for path in ["/sse", "/mcp/session", "/.well-known/", "/.well-known/../mcp", "/.well-known/%2e%2e/mcp", "/.well-known//a", "/.well-known/a?b", "/mcp?method=tools/call"]:
         requests.line(f"GET {path}", "MCP-2")
@@ -88,7 +90,7 @@ def add_lines(requests: Requests) -> None:
 def add_messages(requests: Requests) -> None:
     for method in [*READS, "tasks/cancel", "tasks/update", "refund", "response", "session", "other/ping", "a/" * 7 + "a", "a" * NAME_MAX]:
         requests.send(method[:40], "Path", "valid", message(method))
-    for tool in ["search", "Search", "admin.get-User_2", "...", "0x1", "a" * NAME_MAX]:
+    for tool in ["search", "Search", "admin.get-User_2", "...", "0x1", "a" * NAME_MAX, "Order Status", "a " * 31 + "last"]:
         requests.send(f"the tool {tool[:20]}", "Path", "valid", message("tools/call", name=tool))
     for comment, body in {
         "a tool call without an id": REFUND.replace('"id":1,', ""),
@@ -238,7 +240,7 @@ def add_shapes(requests: Requests) -> None:
 
 def add_names(requests: Requests) -> None:
     tools = ["", ".", "..", "search/../refund", "search/refund", "search:refund", "search;refund", "search%2F", "refund ", "refund\n", "refund\0", "\u017fearch"]
-    for tool in [*tools, "a" * (NAME_MAX + 1), ["refund"], 7, None]:
+    for tool in [*tools, " refund", "re  fund", "re%20fund", "refund ..", "a " * 32 + "a", "a" * (NAME_MAX + 1), ["refund"], 7, None]:
         requests.send(f"the tool {tool!r:.30}", "Name", "MCP-4", message("tools/call", name=tool))
     lookalikes = ["Tools/Call", "tools_call", "tools.call", "toolsCall", "tools/call/search", "tools/call2", "PING", "logging/setlevel"]
     malformed = ["", "/tools/call", "tools//call", "tools/call/", "tools/call ", "../tools/call/search", "tool\u017f/call", "$/cancel", "a/" * 8 + "a"]

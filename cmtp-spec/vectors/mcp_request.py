@@ -39,7 +39,7 @@ def run_mcp_request(group: dict[str, Any], case: dict[str, Any]) -> dict[str, An
     _check_line(endpoint, method, case["path"], case["query"])
     _check_headers(method, headers, case["body"])
     if method in ("GET", "OPTIONS"):
-        return {"derived": case["path"], "isWrite": False}
+        return {"derived": endpoint if _is_endpoint(endpoint, case["path"]) else case["path"], "isWrite": False}
     rest, is_write = ("session", True) if method == "DELETE" else _derive(_read(case["body"]), dict(headers))
     return {"derived": f"{endpoint.removesuffix('/')}/{rest}", "isWrite": is_write}
 
@@ -49,10 +49,14 @@ def _check(holds: object, rule: str, why: str, status: int = 400) -> None:
         raise Rejected(rule, why, status)
 
 
+def _is_endpoint(endpoint: str, path: str) -> bool:
+    return bool(path) and path.removesuffix("/") == endpoint.removesuffix("/")
+
+
 def _check_line(endpoint: str, method: str, path: str, query: str) -> None:
     names = path.removeprefix("/.well-known/").removesuffix("/").split("/")
     is_metadata = method in ("GET", "OPTIONS") and path.startswith("/.well-known/") and all(map(_is_name, names))
-    _check(path == endpoint or is_metadata, "MCP-2", "another path", 404)
+    _check(_is_endpoint(endpoint, path) or is_metadata, "MCP-2", "another path", 404)
     _check(method in ("POST", "GET", "DELETE", "OPTIONS"), "MCP-2", "another method", 405)
     _check(not query, "MCP-2", "a query")
 
@@ -112,8 +116,10 @@ def _derive(message: dict[str, Any], headers: dict[str, str]) -> tuple[str, bool
         return str(method), False
     if method == "tools/call":
         tool = params.get("name")
-        _check(isinstance(tool, str) and _is_name(tool) and params.keys() <= set(CALL_PARAMS), "MCP-4", "no tool call")
-        return f"tools/call/{tool}", True
+        _check(isinstance(tool, str) and all(map(_is_name, tool.split(" "))) and params.keys() <= set(CALL_PARAMS), "MCP-4", "no tool call")
+        segment = str(tool).replace(" ", "%20")
+        _check(len(segment) <= LIMIT["mcp-name-max"], "MCP-4", "a long name")
+        return f"tools/call/{segment}", True
     folded = _folded(str(method))
     _check(folded not in map(_folded, READS) and not folded.startswith("toolscall"), "MCP-4", "a lookalike")
     return f"other/{method}", True
