@@ -36,9 +36,9 @@ pub use self::listed::PathList;
 pub use self::look::Look;
 pub use self::mcp::{McpCall, McpEndpoint, McpEndpointError, McpError, McpHead};
 pub use self::name::{ApiName, ApiNameError};
-#[doc(hidden)]
-pub use self::path::TRUNCATED;
 pub use self::path::{ApiPath, PathError};
+#[doc(hidden)]
+pub use self::path::{TRUNCATED, path_is_within};
 pub use self::proof_link::link_secrets;
 #[doc(hidden)]
 pub use self::route::{ApiDescription, RouteDescription};

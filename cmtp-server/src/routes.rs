@@ -247,12 +247,10 @@ impl Routes {
 
     /// Returns a warning for each route that could not be opened, and for each API whose service is down.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let on_http = self.upstreams.iter().filter(|it| it.is_failing()).filter_map(|it| it.api());
+        let on_http = self.upstreams.iter().flat_map(|it| it.warnings());
         let on_nats = self.plain_services.iter().filter_map(|it| it.failing_api());
-        let failing = on_http
-            .chain(on_nats)
-            .map(|api| format!("no upstream of the API {} responds", api.name));
-        self.warnings.iter().cloned().chain(failing).collect()
+        let on_nats = on_nats.map(|api| format!("no upstream of the API {} responds", api.name));
+        self.warnings.iter().cloned().chain(on_http).chain(on_nats).collect()
     }
 
     /// Takes the addresses and failures of the same upstreams in the table that a reload replaces.
@@ -447,6 +445,13 @@ fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Rou
             name: api.name.as_str().to_owned(),
             reads: api.reads.clone(),
             mcp: api.mcp.clone(),
+            mcp_paths: api
+                .prefixes
+                .iter()
+                .filter(|_| api.mcp.is_some())
+                .map(|it| it.path.clone())
+                .collect(),
+            mcp_query: api.mcp_query.is_some(),
             secrets: api.secrets.clone(),
             not_secret: api.not_secret.clone(),
             grpc: http.is_some(),

@@ -18,7 +18,7 @@ pub fn mcp(data: &[u8]) {
     let target = path.target(&api, call.is_write());
     assert!(path.has_one_reading());
     assert_eq!(
-        target.target().replace('~', "").split_once(":shop:").map(|it| it.1),
+        target.target().replace('~', "").replace(' ', "%20").split_once(":shop:").map(|it| it.1),
         Some(&*call.path()[1..].replace('/', ":"))
     );
 
@@ -107,5 +107,5 @@ fn method_and_tool(call: &McpCall) -> [Option<String>; 2] {
         _ => [Some(rest).filter(|it| *it != "response"), None],
     };
     assert_eq!(call.is_write(), rest.starts_with("tools/call/") || rest.starts_with("other/"));
-    found.map(|it| it.map(str::to_owned))
+    found.map(|it| it.map(|it| it.replace("%20", " ")))
 }

@@ -31,17 +31,15 @@ pub(super) async fn expected_path<'a>(
         return own;
     };
     // On any other API, a proxy has changed the path.
-    let is_call = mcp_path(sent).is_some_and(|it| it == recorded)
-        && Box::pin(node.current_mcp()).await.is_some_and(|it| it.as_str() == own);
+    let endpoint = Box::pin(node.current_mcp()).await;
+    let is_call = endpoint.and_then(|it| mcp_path(sent, it)).is_some_and(|it| it == recorded);
     if is_call { recorded } else { own }
 }
 
-/// Returns the path that a request gets if it was sent to an MCP endpoint.
-fn mcp_path(sent: &HttpsRequest) -> Option<String> {
-    let endpoint: McpEndpoint = sent.url.path().parse().ok()?;
+/// Returns the path that a request gets from an MCP route. The query is compared as that of any request.
+fn mcp_path(sent: &HttpsRequest, endpoint: &McpEndpoint) -> Option<String> {
     let headers = sent.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let head =
-        endpoint.head(sent.method.as_str(), sent.url.path(), sent.url.query(), headers).ok()?;
+    let head = endpoint.head(sent.method.as_str(), sent.url.path(), None, headers).ok()?;
     Some(head.call(&sent.body).ok()?.path().to_owned())
 }
 

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::error::McpError;
 pub use self::head::McpHead;
-use crate::http::{ApiPath, PathList};
+use crate::fqmn::Fqmn;
+use crate::http::{ApiName, ApiPath, PathList, path_is_within};
 
 /// The path at which a server takes the messages of the Model Context Protocol, such as `/mcp`.
 ///
@@ -43,6 +44,8 @@ pub struct McpCall {
     id: Option<String>,
     is_tool_call: bool,
     tasks: Vec<String>,
+    /// Whether the request names the revision 2026-07-28 or a later one.
+    is_modern: bool,
 }
 
 impl McpEndpoint {
@@ -75,7 +78,7 @@ impl McpEndpoint {
     /// answer to its question.
     pub fn may_continue_call(&self, path: &str) -> bool {
         self.server_path(path) == self.0
-            && !SELF_CONTAINED.iter().any(|it| is_within(path, &self.path_of(it)))
+            && !SELF_CONTAINED.iter().any(|it| path_is_within(path, &self.path_of(it)))
     }
 
     /// Returns whether `item` of a [`PathList`] matches the path of any request.
@@ -87,7 +90,7 @@ impl McpEndpoint {
             .into_iter()
             .flat_map(|it| [last, "x"].map(|name| format!("{it}/{name}")));
         let fixed = reads().chain([RESPONSE, SESSION]).map(str::to_owned);
-        let is_free = is_within(&example, WELL_KNOWN)
+        let is_free = path_is_within(&example, WELL_KNOWN)
             || example.starts_with(&self.path_of(&format!("{OTHER}/")));
         let mut paths = named.chain(fixed).map(|rest| self.path_of(&rest)).chain([self.0.clone()]);
         is_free || paths.any(|path| ApiPath::parse(&path).is_ok_and(|it| list.may_have(&it)))
@@ -95,14 +98,20 @@ impl McpEndpoint {
 
     /// Returns whether a read can have `path`, or a path below it.
     pub fn has_reads_within(&self, path: &str) -> bool {
-        is_within(path, WELL_KNOWN)
-            || reads().chain([RESPONSE]).any(|rest| is_within(&self.path_of(rest), path))
+        path_is_within(path, WELL_KNOWN)
+            || reads().chain([RESPONSE]).any(|rest| path_is_within(&self.path_of(rest), path))
     }
 
     /// Returns whether a write can have `path`, or a path below it.
     pub fn has_writes_within(&self, path: &str) -> bool {
-        [TOOL_CALL, OTHER, SESSION].iter().any(|rest| is_within(&self.path_of(rest), path))
-            || [TOOL_CALL, OTHER].iter().any(|rest| is_within(path, &self.path_of(rest)))
+        [TOOL_CALL, OTHER, SESSION].iter().any(|rest| path_is_within(&self.path_of(rest), path))
+            || [TOOL_CALL, OTHER].iter().any(|rest| path_is_within(path, &self.path_of(rest)))
+    }
+
+    /// Returns the read form of the target of a `DELETE`.
+    #[doc(hidden)]
+    pub fn session_target(&self, api: &ApiName) -> Option<Fqmn> {
+        Some(ApiPath::parse(&self.path_of(SESSION)).ok()?.target(api, false))
     }
 
     fn prefix(&self) -> &str {
@@ -142,7 +151,8 @@ impl McpCall {
 
     /// [MCP-9] Returns the JSON-RPC error that denies the call, if the client awaits a response.
     pub fn denial(&self, cause: &str) -> Option<String> {
-        Some(error::response(self.id.as_deref()?, DENIED, cause))
+        let code = if self.is_modern { DENIED } else { DENIED_BEFORE_2026 };
+        Some(error::response(self.id.as_deref()?, code, cause))
     }
 }
 
@@ -194,9 +204,13 @@ fn is_list_of_names(text: &str) -> bool {
         && text.split('/').all(is_name)
 }
 
-fn is_within(path: &str, parent: &str) -> bool {
-    let rest = path.strip_prefix(parent.trim_end_matches('/'));
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+/// Returns whether `text` is one or more names with a space between two, and fits a segment once it is encoded.
+fn is_tool_name(text: &str) -> bool {
+    tool_segment(text).len() as u64 <= limits::MCP_NAME_MAX && text.split(' ').all(is_name)
+}
+
+fn tool_segment(name: &str) -> String {
+    name.replace(' ', "%20")
 }
 
 const TOOL_CALL: &str = "tools/call";
@@ -218,8 +232,9 @@ const SELF_CONTAINED: [&str; 11] = [
     "tools",
 ];
 const WELL_KNOWN: &str = "/.well-known/";
-/// MCP leaves -32000 to -32019 to implementations, and its SDKs use the first three.
-const DENIED: i32 = -32003;
+/// Since 2026-07-28, MCP wants an application's codes outside the range that JSON-RPC reserves.
+const DENIED: i32 = 403;
+const DENIED_BEFORE_2026: i32 = -32003;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -247,6 +262,19 @@ mod tests {
         for members in [r#""method":"a""#, r#""id":null,"method":"a""#, r#""id":1,"result":{}"#] {
             let call = post("/", None, &format!(r#"{{"jsonrpc":"2.0",{members}}}"#));
             assert_eq!(call.unwrap().denial("no"), None, "{members}");
+        }
+    }
+
+    #[test]
+    fn a_denial_has_a_code_that_its_revision_allows() {
+        // [MCP-9]
+        let endpoint: McpEndpoint = "/".parse().unwrap();
+        for (revision, code) in [("2025-11-25", -32003), ("2026-07-28", 403), ("2027-01-01", 403)] {
+            let headers =
+                [("content-type", "application/json"), ("mcp-protocol-version", revision)];
+            let head = endpoint.head("POST", "/", None, headers.map(|it| (it.0, it.1.as_bytes())));
+            let call = head.unwrap().call(br#"{"jsonrpc":"2.0","id":1,"method":"a"}"#).unwrap();
+            assert!(call.denial("no").unwrap().contains(&format!(r#""code":{code},"#)));
         }
     }
 

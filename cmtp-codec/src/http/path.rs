@@ -49,7 +49,10 @@ impl<'a> ApiPath<'a> {
         let has_plain_dots = || text.split('/').any(|segment| matches!(segment, "." | ".."));
         match Self::parse(text) {
             Err(
-                cause @ (PathError::DotSegment | PathError::Control | PathError::TooManyReadings),
+                cause @ (PathError::LooksLikeHost
+                | PathError::DotSegment
+                | PathError::Control
+                | PathError::TooManyReadings),
             ) if !has_plain_dots() => Ok(Self { text, readings: Vec::new(), opacity: Some(cause) }),
             parsed => parsed,
         }
@@ -148,6 +151,21 @@ impl<'a> ApiPath<'a> {
         distinct(folded.filter(|folded| !readings.contains(folded)))
     }
 
+    /// Returns for each reading the index of the first of `prefixes` that contains it (`[HTP-53]`). A prefix has no
+    /// percent-encoding and no final `/`.
+    #[doc(hidden)]
+    pub fn first_prefixes<'p>(
+        &self,
+        prefixes: impl Iterator<Item = &'p str> + Clone,
+    ) -> impl Iterator<Item = Option<usize>> {
+        self.readings.iter().map(move |reading| {
+            prefixes.clone().position(|prefix| {
+                let mut own = reading.segments();
+                prefix.split('/').skip(1).all(|it| own.next() == Some(it.as_bytes()))
+            })
+        })
+    }
+
     /// Returns the segments of each reading.
     pub(super) fn segmented(&self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
         self.readings.iter().map(Reading::segments)
@@ -161,6 +179,12 @@ impl<'a> ApiPath<'a> {
         };
         self.has_one_reading() && reads.iter().any(matches)
     }
+}
+
+/// Returns whether `path`, as it is written, is `parent` or lies below it.
+pub fn path_is_within(path: &str, parent: &str) -> bool {
+    let rest = path.strip_prefix(parent.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// An invalid path.

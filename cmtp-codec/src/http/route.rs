@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::http::headers::{is_listed_not_secret, is_secret};
 use crate::http::mcp::McpEndpoint;
+use crate::http::path::path_is_within;
 use crate::pattern::Pattern;
 
 /// A route to a service outside the node.
@@ -99,12 +100,23 @@ pub struct ApiDescription {
     /// Set for an MCP route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpEndpoint>,
+    /// The prefixes at which an MCP route takes ordinary requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mcp_paths: Vec<String>,
+    /// Whether a request to the MCP endpoint may have a query, which the node then checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mcp_query: bool,
 }
 
 impl ApiDescription {
     /// Returns whether a header must travel outside the evidence.
     pub fn is_secret(&self, name: &str) -> bool {
         is_secret(name, &self.secrets) && !is_listed_not_secret(name, &self.not_secret)
+    }
+
+    /// [MCP-20] Returns the MCP endpoint, unless a request for `path` is an ordinary one.
+    pub fn mcp_at(&self, path: &str) -> Option<&McpEndpoint> {
+        self.mcp.as_ref().filter(|_| !self.mcp_paths.iter().any(|it| path_is_within(path, it)))
     }
 
     /// Returns whether the route takes duplex calls, or would after `cmtpd upgrade`.

@@ -32,7 +32,7 @@ impl ListenerPolicy {
     }
 
     /// [DOR-32] Returns the first part of the policy, which permits the APIs that check their own credentials,
-    /// and the owner of a local console.
+    /// the owner of a local console, and the end of an MCP session.
     pub(crate) fn of_users(config: &Config) -> Self {
         // Only the listener's users have this tag, so a separate door gains nothing.
         let tag = binding::AUTH_ATTRIBUTE;
@@ -48,7 +48,14 @@ impl ListenerPolicy {
                 ConsoleSettings::OWNER
             )
         });
-        Self(permits.chain(owner).collect())
+        // [MCP-22] The route checks that the session is the user's.
+        let tag = binding::DOOR_USER;
+        let sessions = config.public_apis().filter_map(|api| {
+            let target = api.mcp.as_ref()?.session_target(&api.name)?;
+            let target = target.target();
+            Some(format!("permit (principal, action == Action::\"write\", resource == Fqmn::\"{target}\")\nwhen {{ principal.hasTag(\"{tag}\") }};\n"))
+        });
+        Self(permits.chain(owner).chain(sessions).collect())
     }
 
     /// Returns the policy that is in the content of a `policy` entry.

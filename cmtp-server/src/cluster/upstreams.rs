@@ -1,8 +1,8 @@
 //! Hand-over from a leader that cannot reach an HTTP service which another voter can reach.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
+use std::{io, iter};
 
 use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
@@ -49,16 +49,27 @@ impl MemberState {
         })
     }
 
-    /// Returns the HTTP routes of which no server accepts a connection from this machine.
+    /// Returns the HTTP routes and prefixes of which no server accepts a connection from this machine.
     pub(super) async fn unreachable_routes(&self) -> io::Result<BTreeSet<String>> {
         let config = self.shared_config()?;
-        let unreachable = async |route: &RouteConfig| {
-            let Destination::Http(http) = route.service() else { return None };
-            let accepted = join_all(http.servers.iter().map(accepts_connection)).await;
-            (!accepted.contains(&true)).then(|| route.target.to_string())
+        let services = Vec::from_iter(config.routes.iter().flat_map(named_services));
+        let unreachable = async |(name, servers): (String, &[HttpServer])| {
+            let accepted = join_all(servers.iter().map(accepts_connection)).await;
+            (!accepted.contains(&true)).then_some(name)
         };
-        Ok(join_all(config.routes.iter().map(&unreachable)).await.into_iter().flatten().collect())
+        Ok(join_all(services.into_iter().map(&unreachable)).await.into_iter().flatten().collect())
     }
+}
+
+fn named_services(route: &RouteConfig) -> Vec<(String, &[HttpServer])> {
+    let Destination::Http(http) = route.service() else { return Vec::new() };
+    let target = &route.target;
+    let prefixes = http.api.iter().flat_map(|it| &it.prefixes);
+    let names = prefixes.map(|it| format!("{target} at {}", it.path));
+    iter::once(target.to_string())
+        .chain(names)
+        .zip(http.services.iter().map(Vec::as_slice))
+        .collect()
 }
 
 async fn accepts_connection(server: &HttpServer) -> bool {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::https::{EXPECTED_HOST, public_host};
 use super::limit_rule::LimitRule;
+use super::prefixes::Prefix;
 use super::route::{RouteEntry, is_passable};
 use super::upstream::{HttpServer, To};
 use super::upstream_tls::TlsSettings;
@@ -21,12 +22,16 @@ use super::{Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError, Ro
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiSettings {
     pub(crate) name: ApiName,
+    /// The paths with upstreams of their own. On an MCP route, they take ordinary requests.
+    pub(crate) prefixes: Vec<Prefix>,
     /// Paths at which a `POST` is a read. One that ends in `*` is a prefix.
     pub(crate) reads: Vec<String>,
     /// Set for an MCP route.
     pub(crate) mcp: Option<McpEndpoint>,
-    /// Whether an MCP server gets the header with which a client resumes a stream.
-    pub(crate) resumes_mcp: bool,
+    /// The query that the MCP endpoint gets.
+    pub(crate) mcp_query: Option<String>,
+    /// Whether an MCP server gets the header with which a client resumes a stream. By default it does.
+    pub(crate) resumes_mcp: Option<bool>,
     /// Secret headers besides those that are secret by their name.
     pub(crate) secrets: Vec<String>,
     /// Headers that are not secret, although their names look so.
@@ -145,7 +150,7 @@ impl HttpRoute {
     /// servers take a cut upload for a whole one. The operator must ask for it.
     pub(crate) fn takes_uploads(&self) -> bool {
         let has_reset = self.upstreams.is_http2
-            || self.servers.iter().all(|it| matches!(it, HttpServer::Tcp { .. }));
+            || self.servers().all(|it| matches!(it, HttpServer::Tcp { .. }));
         self.api.as_ref().is_some_and(|api| api.duplex.unwrap_or(has_reset))
     }
 }
@@ -209,11 +214,16 @@ impl ApiSettings {
         }
         let public = entry.public.iter().flatten().map(|host| public_host(host));
         let Some(public) = public.collect() else { return invalid("public", EXPECTED_HOST) };
+        let prefixes = Prefix::all_of(entry)?;
+        let mcp = mcp::endpoint(entry, &prefixes)?;
         Ok(Some(Self {
             name: name.parse()?,
+            withheld: WithheldPaths::from_entry(entry, mcp.clone(), &prefixes)?,
+            prefixes,
             reads,
-            mcp: mcp::endpoint(entry)?,
-            resumes_mcp: entry.mcp_resume.unwrap_or(true),
+            mcp,
+            mcp_query: mcp::query(entry)?,
+            resumes_mcp: entry.mcp_resume,
             secrets,
             not_secret,
             has_own_host: is_external || entry.hosts.as_ref().is_some_and(Vec::is_empty),
@@ -230,7 +240,6 @@ impl ApiSettings {
                 .idempotency_key
                 .unwrap_or_else(|| IdempotencyKey::default_of(entry)),
             journal_body_max: entry.journal_body_max,
-            withheld: WithheldPaths::from_entry(entry)?,
             listed: ListedValues::from_entry(entry)?,
             duplex: entry.duplex.or(entry.mcp.is_some().then_some(false)),
             store_max: entry.store_max,
@@ -264,10 +273,18 @@ impl ApiSettings {
         let list = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
         (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
         (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
-        entry.mcp = self.mcp.as_ref().map(McpEndpoint::to_string);
-        entry.mcp_resume = (!self.resumes_mcp).then_some(false);
+        entry.paths = Prefix::table(&self.prefixes);
+        entry.mcp = self.mcp.as_ref().map(|endpoint| match &self.mcp_query {
+            Some(query) => format!("{endpoint}?{query}"),
+            None => endpoint.to_string(),
+        });
+        entry.mcp_resume = self.resumes_mcp;
         entry.not_secret = list(&self.not_secret);
-        entry.external = self.is_external.then_some(true);
+        entry.external = match self.client_address {
+            // This tells a cluster's entry from one of a release that hid addresses by default.
+            ClientAddress::OfListener => Some(false),
+            _ => self.is_external.then_some(true),
+        };
         entry.auth = self.checks_credentials.then_some(Authenticator::Api);
         entry.hosts = list(&self.hosts).or((self.has_own_host && !self.is_external).then(Vec::new));
         entry.audience.clone_from(&self.audience);
@@ -295,6 +312,7 @@ impl ApiSettings {
 /// Returns the first key of `entry` that applies only to an API route.
 pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
+        ("paths", entry.paths.is_some()),
         ("reads", entry.reads.is_some()),
         ("mcp", entry.mcp.is_some()),
         ("mcp-resume", entry.mcp_resume.is_some()),
@@ -500,7 +518,7 @@ impl Config {
         // The permit would cover every user of the HTTPS listener too.
         let is_local = self.listen.ip().to_canonical().is_loopback() && self.https.is_none();
         let is_reachable = |route: &&RouteConfig| match route.service() {
-            Destination::Http(http) => http.servers.iter().all(is_open),
+            Destination::Http(http) => http.servers().all(is_open),
             _ => matches!(&self.bus, Bus::Nats(url) if url.is_open_to_local_users()),
         };
         let apis = self.routes.iter().filter(is_reachable).filter_map(api_of);
@@ -549,7 +567,7 @@ mod tests {
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);
         let (http, api) = http_api_of(&again.routes[0]).unwrap();
-        assert_eq!((http.servers.len(), &api.secrets[..]), (2, &["x-pin".to_owned()][..]));
+        assert_eq!((http.servers().count(), &api.secrets[..]), (2, &["x-pin".to_owned()][..]));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api::{ApiSettings, first_api_key};
 use super::route::{Destination, RouteEntry, is_passable};
-use super::upstream::{HttpServer, UpstreamSettings, read_url};
+use super::upstream::{HttpServer, To, UpstreamSettings, read_url};
 use crate::pem::CertificateError;
 
 /// An HTTP service, and the settings for calling it.
@@ -24,8 +24,8 @@ pub struct HttpRoute {
     pub to: String,
     /// The URLs of the other upstreams.
     pub other_upstreams: Vec<String>,
-    /// The server part of each URL. There is at least one.
-    pub(crate) servers: Vec<HttpServer>,
+    /// The servers of `to`, followed by those of each of the API's prefixes. Each list has at least one.
+    pub(crate) services: Vec<Vec<HttpServer>>,
     pub(crate) upstreams: UpstreamSettings,
     /// The settings of an API route, or `None` for a target route.
     pub(crate) api: Option<ApiSettings>,
@@ -70,14 +70,16 @@ impl HttpRoute {
         if api.is_some() && ApiPath::parse(&path).is_err() {
             return Err(HttpRouteError::ApiPath);
         }
-        let mut servers = vec![first];
-        for other in &entry.to.others {
-            let (server, other_path) = read_url(other)?;
+        let read_server = |url: &String| {
+            let (server, own_path) = read_url(url)?;
             // The dispatch layer records both before an upstream is chosen.
-            if other_path != path || servers.iter().any(|it| it.bus_auth() != server.bus_auth()) {
-                return Err(HttpRouteError::UpstreamsDiffer);
-            }
-            servers.push(server);
+            let is_alike = own_path == path && server.bus_auth() == first.bus_auth();
+            if is_alike { Ok(server) } else { Err(HttpRouteError::UpstreamsDiffer) }
+        };
+        let read_servers = |to: &To| to.urls().map(read_server).collect::<Result<Vec<_>, _>>();
+        let mut services = vec![read_servers(&entry.to)?];
+        for prefix in api.iter().flat_map(|it| &it.prefixes) {
+            services.push(read_servers(&prefix.to)?);
         }
         let methods = methods(entry, serves_writes)?;
         if let Some(header) = entry.headers.iter().find(|header| is_reserved(header)) {
@@ -103,8 +105,8 @@ impl HttpRoute {
         let route = Self {
             to: entry.to.first.clone(),
             other_upstreams: entry.to.others.clone(),
-            upstreams: UpstreamSettings::from_entry(entry, &servers)?,
-            servers,
+            upstreams: UpstreamSettings::from_entry(entry, first.bus_auth())?,
+            services,
             api,
             path,
             methods,
@@ -121,7 +123,12 @@ impl HttpRoute {
 
     /// Returns the transport security that the evidence records for this route.
     pub(crate) fn bus_auth(&self) -> BusAuth {
-        self.servers.first().map_or(BusAuth::PLAIN, HttpServer::bus_auth)
+        self.servers().next().map_or(BusAuth::PLAIN, HttpServer::bus_auth)
+    }
+
+    /// Returns every server that some request may reach.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &HttpServer> {
+        self.services.iter().flatten()
     }
 
     /// Returns the name of the API, if this is an API route.
@@ -262,7 +269,7 @@ pub enum HttpRouteError {
     },
     /// The URLs in `to` do not describe one service.
     #[error(
-        "the URLs in `to` must have the same path, and be either all https, all http on this machine, or all http on other machines"
+        "the URLs in `to` and `paths` must have the same path, and be either all https, all http on this machine, or all http on other machines"
     )]
     UpstreamsDiffer,
     /// A key for HTTP services is set on another kind of route.
@@ -290,6 +297,7 @@ pub(super) fn first_misplaced_key(entry: &RouteEntry, to: &Destination) -> Optio
     let is_local = matches!(to, Destination::Local(_));
     let keys = [
         ("a list in `to`", !entry.to.others.is_empty()),
+        ("paths", entry.paths.is_some()),
         ("api", is_local && entry.api.is_some()),
         ("health", entry.health.is_some()),
         ("http2", entry.http2.is_some()),

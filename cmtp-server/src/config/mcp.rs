@@ -1,14 +1,19 @@
 //! The key `mcp` of an API route. See `cmtp-spec/spec/41-mcp.md`.
 
-use cmtp_codec::http::{ApiName, McpEndpoint};
+use cmtp_codec::http::{ApiName, McpEndpoint, path_is_within};
+use hyper::http::uri::PathAndQuery;
 
 use super::api::http_api_of;
+use super::prefixes::Prefix;
 use super::route::RouteEntry;
 use super::upstream::HttpServer;
 use super::{Config, Destination, HttpRoute, HttpRouteError};
 
 /// Returns the endpoint of an MCP route.
-pub(super) fn endpoint(entry: &RouteEntry) -> Result<Option<McpEndpoint>, HttpRouteError> {
+pub(super) fn endpoint(
+    entry: &RouteEntry,
+    prefixes: &[Prefix],
+) -> Result<Option<McpEndpoint>, HttpRouteError> {
     let invalid = |key, expected| Err(HttpRouteError::ApiKey { key, expected });
     if entry.mcp.is_none() && entry.mcp_resume.is_some() {
         return invalid("mcp-resume", "only a route with `mcp` has this key");
@@ -24,13 +29,37 @@ pub(super) fn endpoint(entry: &RouteEntry) -> Result<Option<McpEndpoint>, HttpRo
     if entry.duplex == Some(true) {
         return invalid("duplex", "with mcp, the node needs each whole message; remove this key");
     }
-    match text.parse() {
-        Ok(endpoint) => Ok(Some(endpoint)),
-        Err(_syntax) => invalid(
+    let path = text.split('?').next().unwrap_or_default();
+    let Ok(endpoint) = path.parse() else {
+        return invalid(
             "mcp",
             "expected the endpoint's path, such as \"/mcp\", with only letters, digits, `_`, `.` and `-` between its slashes",
-        ),
+        );
+    };
+    // [MCP-20] No ordinary path may lead to the endpoint, or look like that of a call.
+    let own = path.to_ascii_lowercase();
+    let overlaps = |other: String| path_is_within(&own, &other) || path_is_within(&other, &own);
+    if prefixes.iter().map(|it| it.path.to_ascii_lowercase()).any(overlaps) {
+        return invalid(
+            "paths",
+            "with mcp, no prefix may contain the endpoint or lie below it; list only other paths, such as \"/token\"",
+        );
     }
+    Ok(Some(endpoint))
+}
+
+/// [MCP-21] Returns the query in the key `mcp`.
+pub(super) fn query(entry: &RouteEntry) -> Result<Option<String>, HttpRouteError> {
+    let Some(text) = &entry.mcp else { return Ok(None) };
+    let Some((_, query)) = text.split_once('?') else { return Ok(None) };
+    let is_valid = !query.is_empty()
+        && query.is_ascii()
+        && text.parse::<PathAndQuery>().is_ok_and(|it| it.query() == Some(query));
+    if !is_valid {
+        let expected = "expected a percent-encoded query after the ?, as in \"/mcp?project=7\"";
+        return Err(HttpRouteError::ApiKey { key: "mcp", expected });
+    }
+    Ok(Some(query.to_owned()))
 }
 
 impl Config {
@@ -38,6 +67,14 @@ impl Config {
     pub fn mcp_endpoints(&self) -> Vec<(&ApiName, &McpEndpoint)> {
         let apis = self.routes.iter().filter_map(http_api_of);
         apis.filter_map(|(_, api)| Some((&api.name, api.mcp.as_ref()?))).collect()
+    }
+
+    /// Returns whether the route of `api` lists `path`, or a path below it, under `paths`.
+    #[doc(hidden)]
+    pub fn lists_path(&self, api: &ApiName, path: &str) -> bool {
+        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, it)| it);
+        let mut prefixes = apis.filter(|it| it.name == *api).flat_map(|it| &it.prefixes);
+        prefixes.any(|it| it.has(path) || path_is_within(&it.path, path))
     }
 
     /// Returns a remark for each route by which callers reach the server of an MCP route, and for each
@@ -48,10 +85,13 @@ impl Config {
             let Some(endpoint) = full_endpoint(http) else { continue };
             for route in &self.routes {
                 let Destination::Http(other) = route.service() else { continue };
-                let is_shared = |it: &HttpServer| other.servers.iter().any(|own| is_same(it, own));
-                // A route to another endpoint passes no other path.
-                let may_reach = full_endpoint(other).is_none_or(|it| it == endpoint);
-                if other.api() != Some(&api.name) && may_reach && http.servers.iter().any(is_shared)
+                let is_shared = |it: &HttpServer| other.servers().any(|own| is_same(it, own));
+                // A route to another endpoint passes no other path, unless it lists some.
+                let may_reach = full_endpoint(other).is_none_or(|it| it == endpoint)
+                    || other.services.len() > 1;
+                if other.api() != Some(&api.name)
+                    && may_reach
+                    && http.services[0].iter().any(is_shared)
                 {
                     remarks.push(format!(
                         "the route {} has the same upstream as the MCP API {}, so its callers may reach tools \
@@ -121,7 +161,8 @@ mod tests {
             (format!("{TOOLS}reads = [\"/mcp*\"]"), "reads: with mcp"),
             (format!("{TOOLS}duplex = true"), "duplex: with mcp"),
             (TOOLS.replace("/mcp", "mcp"), "mcp: expected the endpoint's path"),
-            (TOOLS.replace("/mcp", "/mcp?a=1"), "mcp: expected the endpoint's path"),
+            (TOOLS.replace("/mcp", "/mcp?a=1#b"), "mcp: expected a percent-encoded query"),
+            (TOOLS.replace("/mcp", "/mcp?"), "mcp: expected a percent-encoded query"),
             (TOOLS.replace("api = \"", "target = \"0xS:"), "mcp: only a route with `api`"),
         ] {
             let message = Config::from_toml(&text).map(drop).unwrap_err().to_string();

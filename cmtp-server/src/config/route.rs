@@ -250,6 +250,7 @@ pub(super) struct RouteEntry {
     pub(super) target: String,
     pub(super) api: Option<String>,
     pub(super) to: To,
+    pub(super) paths: Option<BTreeMap<String, To>>,
     timeout_ms: Option<u64>,
     journal: Option<String>,
     #[serde(default)]
@@ -303,6 +304,7 @@ impl RouteEntry {
             target: String::new(),
             api: None,
             to,
+            paths: None,
             timeout_ms: None,
             journal: None,
             headers: Vec::new(),

@@ -60,9 +60,22 @@ pub(crate) fn with_api_keys(entry: &str, keys: &ApiKeysByApi) -> Result<String, 
     Ok(table.to_string())
 }
 
+/// Parses the text of a `config` entry, and adds the defaults of the release that stored it.
+pub(crate) fn stored_table(entry: &str) -> Option<toml::Table> {
+    let mut table: toml::Table = entry.parse().ok()?;
+    let routes = table.get_mut("route").and_then(toml::Value::as_array_mut).into_iter().flatten();
+    for route in routes.filter_map(toml::Value::as_table_mut) {
+        // Earlier releases hid addresses by default. A route that passes them by today's default has `external`.
+        if route.contains_key("auth") && !route.contains_key("external") {
+            route.entry("client-address").or_insert(false.into());
+        }
+    }
+    Some(table)
+}
+
 fn without(entry: &str, keys: &[&str]) -> String {
     // The parser of the configuration reports invalid text.
-    let Ok(mut table) = entry.parse::<toml::Table>() else { return entry.to_owned() };
+    let Some(mut table) = stored_table(entry) else { return entry.to_owned() };
     table.retain(|key, _| !keys.contains(&key) && key != API_KEYS);
     if let Some(journal) = table.get_mut("journal").and_then(toml::Value::as_table_mut) {
         journal.remove("segment-bytes");
@@ -91,6 +104,21 @@ const API_KEYS: &str = "api-keys";
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+    use crate::config::{ClientAddress, api_of};
+
+    #[test]
+    fn an_entry_of_an_earlier_release_passes_no_address() {
+        let earlier = "[[route]]\napi = 'a'\nto = 'http://127.0.0.1:1'\nauth = 'api'";
+        let local = Config::from_toml(earlier).unwrap();
+        for (entry, expected) in
+            [(earlier, ClientAddress::Hidden), (&local.to_toml(), ClientAddress::OfListener)]
+        {
+            let recovered = Config::from_toml(&shared_part(entry)).unwrap();
+            for config in [local.with_shared(entry).unwrap(), recovered] {
+                assert_eq!(api_of(&config.routes[0]).unwrap().client_address, expected);
+            }
+        }
+    }
 
     #[test]
     fn a_member_keeps_only_the_settings_of_its_machine() {

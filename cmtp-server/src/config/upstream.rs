@@ -15,10 +15,16 @@ use super::route::RouteEntry;
 use super::{HttpRouteError, TlsSettings};
 
 /// The value of `to`: a string, or a non-empty list of strings.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct To {
     pub(super) first: String,
     pub(super) others: Vec<String>,
+}
+
+impl To {
+    pub(super) fn urls(&self) -> impl Iterator<Item = &String> {
+        [&self.first].into_iter().chain(&self.others)
+    }
 }
 
 impl From<String> for To {
@@ -31,7 +37,7 @@ impl Serialize for To {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.others.is_empty() {
             true => serializer.serialize_str(&self.first),
-            false => serializer.collect_seq([&self.first].into_iter().chain(&self.others)),
+            false => serializer.collect_seq(self.urls()),
         }
     }
 }
@@ -80,14 +86,14 @@ pub(crate) struct UpstreamSettings {
 impl UpstreamSettings {
     pub(super) fn from_entry(
         entry: &RouteEntry,
-        servers: &[HttpServer],
+        transport: BusAuth,
     ) -> Result<Self, HttpRouteError> {
         let path = |text: &String| {
             let expected = "expected a path such as \"/healthz\"";
             let path = text.parse().ok().filter(|_| text.starts_with('/'));
             path.ok_or(HttpRouteError::ApiKey { key: "health", expected })
         };
-        if entry.tls.is_some() && servers.iter().any(|it| it.bus_auth() != BusAuth::HTTPS) {
+        if entry.tls.is_some() && transport != BusAuth::HTTPS {
             let expected = "this key is only for https; change the URL in `to`";
             return Err(HttpRouteError::ApiKey { key: "tls", expected });
         }

@@ -6,6 +6,7 @@ use std::ops::BitOr;
 use cmtp_codec::http::{ApiPath, McpEndpoint, PathList};
 use percent_encoding::percent_decode_str;
 
+use super::prefixes::Prefix;
 use super::route::RouteEntry;
 use super::{Config, HttpRouteError, NatsRoute, api_of};
 
@@ -29,14 +30,18 @@ pub(crate) struct Withheld {
 }
 
 impl WithheldPaths {
-    pub(super) fn from_entry(entry: &RouteEntry) -> Result<Self, HttpRouteError> {
-        let mcp: Option<McpEndpoint> = entry.mcp.as_deref().and_then(|it| it.parse().ok());
+    pub(super) fn from_entry(
+        entry: &RouteEntry,
+        mcp: Option<McpEndpoint>,
+        prefixes: &[Prefix],
+    ) -> Result<Self, HttpRouteError> {
+        let is_ordinary = |item: &str| prefixes.iter().any(|it| it.has(item.trim_end_matches('*')));
         let list = |key, items: &Option<Vec<String>>| {
             let invalid = |expected| HttpRouteError::ApiKey { key, expected };
             let items = items.as_deref().unwrap_or_default();
             let list = PathList::new(items).ok_or(invalid(EXPECTED_PATHS))?;
             match &mcp {
-                Some(mcp) if !items.iter().all(|it| mcp.is_matched_by(it)) => {
+                Some(mcp) if !items.iter().all(|it| mcp.is_matched_by(it) || is_ordinary(it)) => {
                     Err(invalid(EXPECTED_CALLS))
                 }
                 None if items.iter().any(|it| it.contains("/tools/call/")) => {

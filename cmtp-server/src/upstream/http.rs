@@ -1,7 +1,7 @@
 //! The reverse proxy, which calls HTTP and gRPC services. See `cmtp-spec/spec/26-http.md`.
 //!
 //! This file and `api.rs` check and map a request. Once it is authorized, `phases.rs` calls the service:
-//! `connections.rs` selects an upstream, and `pool.rs` sends the request to it.
+//! `services.rs` and `connections.rs` select an upstream, and `pool.rs` sends the request to it.
 
 mod api;
 mod body;
@@ -24,6 +24,7 @@ mod request;
 mod response;
 mod reuse;
 mod server;
+mod services;
 mod signature;
 mod socket;
 mod tls;
@@ -61,9 +62,10 @@ use crate::upstream::http::connections::Connections;
 use crate::upstream::http::duplex::DuplexRoute;
 use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::grpc::GrpcCall;
-use crate::upstream::http::mcp::{InSession, SessionKey};
+use crate::upstream::http::mcp::{InSession, Resumption, SessionKey};
 use crate::upstream::http::request::{RequestLine, RequestMapper};
 use crate::upstream::http::response::ResponseReader;
+use crate::upstream::http::services::Services;
 use crate::upstream::http::signature::Signer;
 use crate::upstream::http::websocket::Handshake;
 
@@ -77,8 +79,9 @@ pub(crate) struct HttpService {
     api: Option<ApiMapper>,
     /// Set for an MCP route.
     sessions: Option<SessionKey>,
+    resumption: Resumption,
     duplex: DuplexRoute,
-    connections: Connections,
+    services: Services,
     /// The route's time for a response. A shorter one is the caller's choice.
     timeout: Duration,
     /// Headers with the service's own credentials.
@@ -93,6 +96,7 @@ pub(crate) struct HttpService {
 /// A caller's request in HTTP terms, checked but not yet sent.
 struct HttpRequest<'a> {
     service: &'a HttpService,
+    connections: &'a Connections,
     is_repeatable: bool,
     line: RequestLine,
     headers: HeaderMap,
@@ -212,6 +216,7 @@ impl HttpService {
                 .as_ref()
                 .filter(|api| api.mcp.is_some())
                 .map(|api| SessionKey::new(keys, &api.name)),
+            resumption: Resumption::of(http.api.as_ref()),
             credentials,
             duplex: DuplexRoute {
                 is_upgraded: keys.takes_duplex(),
@@ -233,40 +238,55 @@ impl HttpService {
             api,
             bus_auth: http.bus_auth(),
             owners: RandomState::new(),
-            connections: Connections::open(http, &name, metrics)?,
+            services: Services::open(http, &name, metrics)?,
             name,
         })
     }
 
     /// Starts the route's health checks, if it has any.
     pub(crate) fn start_checks(&self) {
-        self.connections.start_checks();
+        self.services.distinct().for_each(|(_, it)| it.start_checks());
     }
 
     pub(crate) fn api(&self) -> Option<&ApiSettings> {
         self.api.as_ref().map(|mapper| &mapper.api.settings)
     }
 
-    /// Whether all upstreams have failed, and none has responded since.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.connections.are_all_failing()
+    /// Returns a warning for each service of an API whose upstreams have all failed, and not responded since.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let failing = self.services.distinct().filter(|(_, it)| it.are_all_failing());
+        failing.filter_map(|(prefix, _)| {
+            let api = self.api()?;
+            let place = prefix.map(|it| format!(" at {}", api.prefixes[it].path));
+            Some(format!(
+                "no upstream of the API {} responds{}",
+                api.name,
+                place.unwrap_or_default()
+            ))
+        })
     }
 
-    /// Whether all upstreams have failed, and none is due for another attempt.
+    /// Whether all upstreams of some service have failed, and none is due for another attempt.
     pub(crate) fn is_unusable(&self) -> bool {
-        self.connections.are_all_unusable()
+        self.services.distinct().any(|(_, it)| it.are_all_unusable())
     }
 
     fn map(&self, call: ApiCall<'_>, headers: &mut HeaderMap) -> Result<Mapped, Refusal> {
         let ApiCall { target, origin, .. } = call;
         match (&self.api, literal(origin, binding::HTTP_PATH)?) {
-            (Some(api), Some(path)) => api.map(call, path, headers),
-            (Some(api), None) => api.map(call, &self.mapper.path(target)?, headers),
+            (Some(api), Some(path)) => api.map(call, path, headers, &self.services),
+            (Some(api), None) => api.map(call, &self.mapper.path(target)?, headers, &self.services),
             // [HTP-4]
             (None, Some(_)) => Err(bad(NOT_AN_API)),
             (None, None) => {
                 let line = self.mapper.map(target, origin)?;
-                Ok(Mapped { line, readings: Readings::default(), grpc: None, body_rule: None })
+                Ok(Mapped {
+                    line,
+                    readings: Readings::default(),
+                    grpc: None,
+                    body_rule: None,
+                    prefix: None,
+                })
             }
         }
     }
@@ -280,19 +300,24 @@ impl HttpService {
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let data = origin.data().map_or(&[][..], |body| body);
         let body = CallBody::Whole(data);
-        let Mapped { line, readings, grpc, mut body_rule } =
+        let Mapped { line, readings, grpc, mut body_rule, prefix } =
             self.map(ApiCall { target, origin, body }, &mut headers)?;
+        let connections = self.services.of(prefix);
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;
         }
         let mut mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
-                if self.api().is_some_and(|it| !it.resumes_mcp) {
-                    mcp::remove_last_event(&mut headers);
-                }
+                self.resumption.apply(&mut headers);
                 let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
                 let knows_caller =
                     request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
+                if user.is_some()
+                    && !knows_caller
+                    && self.api().is_some_and(|it| !it.public.is_empty())
+                {
+                    mcp::check_ends_session(&line.method, &headers)?;
+                }
                 let tasks = (!knows_caller).then(|| key.tasks(caller));
                 Some(Box::new(check.enter(key.owner(caller), tasks, &mut headers, data)?))
             }
@@ -317,13 +342,13 @@ impl HttpService {
             (_, Some(grpc)) => CallKind::Grpc(grpc),
             (_, None) => CallKind::Plain,
         };
-        let affinity = self.connections.settings.is_sticky.then(|| match (user, address) {
+        let affinity = connections.settings.is_sticky.then(|| match (user, address) {
             (Some(DoorUser::ANONYMOUS), Some(address)) => address.to_string().into_bytes(),
             (Some(user), _) => user.as_bytes().to_vec(),
             (None, _) => origin.actor.0.to_vec(),
         });
         let affinity = affinity.or_else(|| {
-            let of_session = mcp.as_mut()?.affinity(|| self.connections.next_affinity())?;
+            let of_session = mcp.as_mut()?.affinity(|| connections.next_affinity())?;
             Some(vec![of_session])
         });
         // [ISS-26] The account with which the caller logged in, unless a door names a user.
@@ -335,6 +360,7 @@ impl HttpService {
         let owner = is_known.then(|| self.owners.hash_one((origin.actor.0, user, request.address)));
         let request = HttpRequest {
             service: self,
+            connections,
             // [HTP-14] A node MUST NOT repeat a `POST`, even as a read.
             is_repeatable: !target.is_write() && line.method != Method::POST && duplex.is_none(),
             line,

@@ -141,7 +141,7 @@ def check_agent(seen, revision):
     assert seen["searches"] == ["found 3 characters", "found 50000 characters"]
     assert seen["approver"] == (None if revision == CURRENT else "ada")
     for error in seen["refunds"]:
-        assert error["code"] == -32003 and re.search("tools.call.refund", error["message"]), error
+        assert error["code"] == (403 if revision == CURRENT else -32003) and re.search("tools.call.refund", error["message"]), error
 
 
 def until(holds, describe):

@@ -16,6 +16,7 @@ mod log_filters;
 mod mcp;
 mod operation;
 mod plans;
+mod prefixes;
 mod rehearsal;
 mod reload;
 mod segment_groups;

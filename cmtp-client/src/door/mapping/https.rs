@@ -107,14 +107,15 @@ impl HttpsProxy {
         head: request::Parts,
         body: Body,
     ) -> Result<Response, Problem> {
-        let checked = mcp::read_head(endpoint, &head, head.method.as_str())?;
+        let checked = mcp::read_head(endpoint, &head, head.method.as_str(), true)?;
         let audience = mcp::Audience::of(&head);
         let (body, charge) = read_body(body, self.node.body_max(), &context.memory).await?;
         let parsed = body.clone();
         let send = move |call: McpCall| async move {
             let api = self.node.api();
             context.scope.check_path(api, &mcp::target(&call, api)?)?;
-            let url = self.node.url().with_path(head.uri.path(), None);
+            let url =
+                self.node.url().with_path(endpoint.server_path(call.path()), head.uri.query());
             self.send(context, Call { head, url, body, charge, is_write: call.is_write() }).await
         };
         mcp::forward(checked, audience, parsed, send).await

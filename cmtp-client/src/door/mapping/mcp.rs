@@ -29,14 +29,16 @@ enum Reworded {
     NotAllowed,
 }
 
-/// Checks a request before its body is read.
+/// Checks a request before its body is read. With `passes_query`, the node checks the query (MCP-21).
 pub(in crate::door) fn read_head(
     endpoint: &McpEndpoint,
     head: &request::Parts,
     method: &str,
+    passes_query: bool,
 ) -> Result<McpHead, Problem> {
     let headers = headers::end_to_end(&head.headers);
-    endpoint.head(method, head.uri.path(), head.uri.query(), headers).map_err(|it| problem(&it))
+    let query = head.uri.query().filter(|_| !passes_query);
+    endpoint.head(method, head.uri.path(), query, headers).map_err(|it| problem(&it))
 }
 
 /// Reads a request's body, and passes its call to `send`, unless it is invalid.

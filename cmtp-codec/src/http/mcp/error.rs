@@ -64,7 +64,7 @@ pub(super) enum Fault {
     #[error("a server may take this method for {0}; use that spelling")]
     Lookalike(&'static str),
     #[error(
-        "params.name must be a tool's name of up to {} letters, digits, `_`, `.` and `-`",
+        "params.name must be a tool's name of up to {} letters, digits, `_`, `.` and `-`, with single spaces between words",
         limits::MCP_NAME_MAX
     )]
     Tool,

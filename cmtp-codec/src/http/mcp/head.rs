@@ -18,6 +18,7 @@ enum Kind {
         endpoint: McpEndpoint,
         method: Option<Vec<u8>>,
         name: Option<Vec<u8>>,
+        is_modern: bool,
     },
     Bodiless(McpCall),
 }
@@ -32,7 +33,9 @@ impl McpHead {
     ) -> Result<Self, Fault> {
         // [MCP-2] The path MUST be the endpoint, or that of metadata, and the query absent or empty.
         let is_read = matches!(method, "GET" | "OPTIONS");
-        let is_served = path == endpoint.as_str() || is_read && is_metadata(path);
+        let is_endpoint =
+            !path.is_empty() && path.strip_suffix('/').unwrap_or(path) == endpoint.prefix();
+        let is_served = is_endpoint || is_read && is_metadata(path);
         if !is_served {
             return Err(Fault::Path(endpoint.clone()));
         }
@@ -42,6 +45,10 @@ impl McpHead {
         if query.is_some_and(|it| !it.is_empty()) {
             return Err(Fault::Query);
         }
+        let mut is_modern = false;
+        let headers = headers.into_iter().inspect(|(name, value)| {
+            is_modern |= *name == REVISION && *value >= FIRST_MODERN_REVISION;
+        });
         let [content_type, named_method, name] = single_headers(headers)?;
         if method == "POST" {
             if !content_type.is_some_and(is_json) {
@@ -51,11 +58,13 @@ impl McpHead {
                 endpoint: endpoint.clone(),
                 method: named_method.map(<[u8]>::to_vec),
                 name: name.map(<[u8]>::to_vec),
+                is_modern,
             }));
         }
         if named_method.is_some() || name.is_some() {
             return Err(Fault::NotPost);
         }
+        let path = if is_endpoint { endpoint.as_str() } else { path };
         let path = if is_read { path.to_owned() } else { endpoint.path_of(SESSION) };
         Ok(Self(Kind::Bodiless(McpCall {
             path,
@@ -63,6 +72,7 @@ impl McpHead {
             id: None,
             is_tool_call: false,
             tasks: Vec::new(),
+            is_modern,
         })))
     }
 
@@ -71,8 +81,10 @@ impl McpHead {
     /// # Errors
     /// [`McpError`] if a server might take the request for another.
     pub fn call(self, body: &[u8]) -> Result<McpCall, McpError> {
-        let (endpoint, method, name) = match self.0 {
-            Kind::Message { endpoint, method, name } => (endpoint, method, name),
+        let (endpoint, method, name, is_modern) = match self.0 {
+            Kind::Message { endpoint, method, name, is_modern } => {
+                (endpoint, method, name, is_modern)
+            }
             Kind::Bodiless(call) if body.is_empty() => return Ok(call),
             Kind::Bodiless(_) => return Err(Fault::NotPost.into()),
         };
@@ -84,7 +96,7 @@ impl McpHead {
         if name.is_some_and(|it| !message.names().any(|own| is_spelling(&it, &own))) {
             return Err(message.error(Fault::Mismatch(NAME)));
         }
-        Ok(message.into_call(&endpoint))
+        Ok(message.into_call(&endpoint, is_modern))
     }
 }
 
@@ -133,4 +145,6 @@ fn is_spelling(header: &[u8], name: &str) -> bool {
 
 const METHOD: &str = "mcp-method";
 const NAME: &str = "mcp-name";
+const REVISION: &str = "mcp-protocol-version";
+const FIRST_MODERN_REVISION: &[u8] = b"2026-07-28";
 const SINGLE: [&str; 3] = ["content-type", METHOD, NAME];

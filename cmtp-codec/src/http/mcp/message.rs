@@ -8,7 +8,8 @@ use serde::de::IgnoredAny;
 use crate::http::mcp::error::{Fault, McpError};
 use crate::http::mcp::json::{Object, string};
 use crate::http::mcp::{
-    McpCall, McpEndpoint, OTHER, RESPONSE, TOOL_CALL, is_list_of_names, is_name, reads,
+    McpCall, McpEndpoint, OTHER, RESPONSE, TOOL_CALL, is_list_of_names, is_tool_name, reads,
+    tool_segment,
 };
 
 /// A message that every server reads alike.
@@ -64,16 +65,18 @@ impl<'a> Message<'a> {
     }
 
     /// [MCP-5] Returns the message's path and form.
-    pub(super) fn into_call(self, endpoint: &McpEndpoint) -> McpCall {
+    pub(super) fn into_call(self, endpoint: &McpEndpoint, is_modern: bool) -> McpCall {
         let id = self.method().and(self.id).map(str::to_owned);
         let is_tool_call = matches!(self.kind, Kind::Tool(_));
         let (path, is_write) = match self.kind {
             Kind::Response => (endpoint.path_of(RESPONSE), false),
             Kind::Read(method) => (endpoint.path_of(method), false),
-            Kind::Tool(name) => (endpoint.path_of(&format!("{TOOL_CALL}/{name}")), true),
+            Kind::Tool(name) => {
+                (endpoint.path_of(&format!("{TOOL_CALL}/{}", tool_segment(&name))), true)
+            }
             Kind::Other(method) => (endpoint.path_of(&format!("{OTHER}/{method}")), true),
         };
-        McpCall { path, is_write, id, is_tool_call, tasks: self.tasks }
+        McpCall { path, is_write, id, is_tool_call, tasks: self.tasks, is_modern }
     }
 }
 
@@ -155,7 +158,7 @@ fn tool_name(params: &Object<'_>) -> Result<String, Fault> {
     if !params.members().all(|(key, _)| is_listed(key)) {
         return Err(Fault::CallParams);
     }
-    params.get("name").and_then(string).filter(|it| is_name(it)).ok_or(Fault::Tool)
+    params.get("name").and_then(string).filter(|it| is_tool_name(it)).ok_or(Fault::Tool)
 }
 
 /// Returns the known method whose handler a server might find for `method`.

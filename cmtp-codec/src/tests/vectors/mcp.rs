@@ -18,7 +18,7 @@ pub(super) fn request(case: &Case) -> Outcome {
     let path = case.text("path");
     let head = endpoint.head(case.text("method"), path, Some(case.text("query")), headers)?;
     let call = head.call(&body)?;
-    assert_eq!(endpoint.server_path(call.path()), path);
+    assert_eq!(endpoint.server_path(call.path()).trim_end_matches('/'), path.trim_end_matches('/'));
     Ok(json!({ "derived": call.path(), "isWrite": call.is_write() }))
 }
 

@@ -16,7 +16,7 @@ use crate::access::local_apis::LOCAL_POLICY_FILE;
 use crate::cluster::restore::archived::{LastNotes, unusable};
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::{
-    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, write_peer,
+    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, stored_table, write_peer,
 };
 use crate::node::archive::ArchivedSecrets;
 use crate::node::backup::files::{copy_dir, create_private_dir};
@@ -120,8 +120,7 @@ pub(super) fn write_settings(
     is_archive_found: bool,
     note: Option<&Bytes>,
 ) -> io::Result<Option<Vec<String>>> {
-    let Some(mut table) = note.and_then(|it| str::from_utf8(it).ok()?.parse::<toml::Table>().ok())
-    else {
+    let Some(mut table) = note.and_then(|it| stored_table(str::from_utf8(it).ok()?)) else {
         return Ok(None);
     };
     table.retain(|key, _| !["policy", "api-keys"].contains(&key));

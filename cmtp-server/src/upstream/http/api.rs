@@ -18,10 +18,11 @@ use crate::service::plan::BodyCheck;
 use crate::upstream::api::Api;
 use crate::upstream::fields::{bad, literal};
 use crate::upstream::http::grpc::GrpcCall;
-use crate::upstream::http::mcp::McpCheck;
+use crate::upstream::http::mcp::{self, McpCheck};
 use crate::upstream::http::metrics::UpstreamMetrics;
 use crate::upstream::http::overrides::{BodySearch, check_overrides, check_query};
 use crate::upstream::http::request::RequestLine;
+use crate::upstream::http::services::Services;
 
 /// Maps the requests of one API route to HTTP.
 pub(super) struct ApiMapper {
@@ -56,6 +57,8 @@ pub(super) struct Mapped {
     pub(super) readings: Readings,
     pub(super) grpc: Option<GrpcCall>,
     pub(super) body_rule: Option<BodyRule>,
+    /// The index of the path's prefix, if the route lists one.
+    pub(super) prefix: Option<usize>,
 }
 
 /// The condition that a request's body must meet.
@@ -75,36 +78,43 @@ impl BodyRule {
 
 impl ApiMapper {
     pub(super) fn new(settings: &ApiSettings, http: &HttpRoute, metrics: &UpstreamMetrics) -> Self {
-        let is_local = http.servers.iter().all(HttpServer::is_local);
+        let is_local = http.servers().all(HttpServer::is_local);
         let base_path = http.path.trim_end_matches('/').to_owned();
         let mut api = Api::new(settings, &metrics.skipped_values);
         api.takes_opaque_paths = settings.checks_credentials
             && base_path.is_empty()
             && settings.listed.is_empty()
             && settings.withheld.is_empty()
+            && settings.prefixes.is_empty()
             && settings.mcp.is_none();
         Self { api: Arc::new(api), base_path, methods: http.methods.clone(), is_local }
     }
 
-    /// [HTP-40] Puts the route's base path before the paths that were authorized, and [MCP-6] replaces the
-    /// path of an MCP call with the endpoint.
+    /// [MCP-6] [MCP-21] Replaces the path and the query of an MCP call with the endpoint's.
+    pub(super) fn restore_endpoint(&self, line: &mut RequestLine) -> Result<(), Refusal> {
+        let ApiSettings { mcp: Some(endpoint), mcp_query, .. } = &self.api.settings else {
+            return Ok(());
+        };
+        line.path = endpoint.server_path(&line.path).to_owned();
+        let query = mcp_query.as_ref().filter(|_| line.path == endpoint.as_str());
+        line.query = query.cloned().unwrap_or_default();
+        let url = query.map(|query| format!("{}?{query}", line.path));
+        line.uri = url.as_ref().unwrap_or(&line.path).parse().map_err(invalid_url)?;
+        Ok(())
+    }
+
+    /// [HTP-40] Puts the route's base path before the paths that were authorized.
     pub(super) fn add_base_path(
         &self,
         line: &mut RequestLine,
         headers: &mut HeaderMap,
     ) -> Result<(), Refusal> {
         let base = &self.base_path;
-        let invalid =
-            |error: InvalidUri| bad(format!("the path and query do not form a valid URL: {error}"));
-        if let Some(endpoint) = &self.api.settings.mcp {
-            line.path = endpoint.server_path(&line.path).to_owned();
-            line.uri = line.path.parse().map_err(invalid)?;
-        }
         if base.is_empty() {
             return Ok(());
         }
         line.path.insert_str(0, base);
-        line.uri = format!("{base}{}", line.uri).parse().map_err(invalid)?;
+        line.uri = format!("{base}{}", line.uri).parse().map_err(invalid_url)?;
         for (_, value) in headers.iter_mut().filter(|(name, _)| *name == "destination") {
             if let Some(below) = below_base(value.as_bytes(), base) {
                 *value = below;
@@ -113,7 +123,7 @@ impl ApiMapper {
         Ok(())
     }
 
-    /// Reverses the first part of [`Self::add_base_path`].
+    /// Reverses [`Self::add_base_path`].
     pub(super) fn without_base_path<'a>(&self, path: &'a str) -> &'a str {
         path.strip_prefix(&self.base_path).unwrap_or_default()
     }
@@ -124,6 +134,7 @@ impl ApiMapper {
         ApiCall { target, origin, body }: ApiCall<'_>,
         path: &str,
         headers: &mut HeaderMap,
+        services: &Services,
     ) -> Result<Mapped, Refusal> {
         let is_write = target.is_write();
         let parsed = self.api.check(target, origin, path, headers)?;
@@ -141,11 +152,15 @@ impl ApiMapper {
             && grpc::is_standard_read(path)
             && origin.literal(binding::HTTP_QUERY).is_none()
             && may_be_one_message;
-        let mcp = self.api.settings.mcp.as_ref();
+        let settings = &self.api.settings;
+        let prefix = services.choose(&settings.prefixes, &parsed.path, settings.mcp.is_some())?;
+        let mcp = settings.mcp.as_ref().filter(|_| prefix.is_none());
+        if settings.mcp.is_some() && mcp.is_none() {
+            mcp::check_no_session(headers)?;
+        }
         // On an MCP route, the body decides on the form of a `POST`.
-        let is_listed = is_standard_read
-            || mcp.is_some()
-            || parsed.path.is_listed_read(&self.api.settings.reads);
+        let is_listed =
+            is_standard_read || mcp.is_some() || parsed.path.is_listed_read(&settings.reads);
         let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, is_listed)?;
         // [DUP-17] A route that lists this method must not pass it to a service that ignores methods.
         if method == binding::WEBSOCKET_METHOD && matches!(body, CallBody::Whole(_)) && !is_streamed
@@ -159,8 +174,9 @@ impl ApiMapper {
         check_overrides(headers, is_method_fixed)?;
         let mut body_rule = None;
         if let Some(endpoint) = mcp {
-            body_rule =
-                Some(BodyRule::Mcp(Box::new(McpCheck::of(endpoint, &line, headers, is_write)?)));
+            let query = settings.mcp_query.as_deref();
+            let check = McpCheck::of(endpoint, query, &line, headers, is_write)?;
+            body_rule = Some(BodyRule::Mcp(Box::new(check)));
         } else if is_method_fixed && line.method == Method::POST {
             check_query(&line.query)?;
             let has_body = length > 0 || is_streamed;
@@ -172,7 +188,7 @@ impl ApiMapper {
         let readings = self.api.readings(target, origin, &parsed)?;
         self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
         let grpc = grpc.filter(|_| line.method == Method::POST);
-        Ok(Mapped { line, readings, grpc, body_rule })
+        Ok(Mapped { line, readings, grpc, body_rule, prefix })
     }
 
     pub(super) fn accepts(&self, method: &str) -> bool {
@@ -238,6 +254,10 @@ impl ApiMapper {
             headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
         }
     }
+}
+
+fn invalid_url(error: InvalidUri) -> Refusal {
+    bad(format!("the path and query do not form a valid URL: {error}"))
 }
 
 /// [HTP-32] Rejects a URL in which parsers disagree on the start of the path.

@@ -1,4 +1,4 @@
-//! Load balancing and failover among the upstreams of one route.
+//! Load balancing and failover among the upstreams of one service.
 
 mod group;
 
@@ -17,7 +17,7 @@ use hyper::{Response, Version};
 use tokio::time::{Instant, timeout};
 
 pub(super) use self::group::Group;
-use crate::config::{HttpRoute, HttpRouteError, UpstreamSettings};
+use crate::config::{HttpRoute, HttpRouteError, HttpServer, UpstreamSettings};
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 use crate::upstream::http::check::Check;
 use crate::upstream::http::failure::HttpFailure;
@@ -26,7 +26,7 @@ use crate::upstream::http::pool::{Attempt, FailedAttempt, Sent, Upstream};
 use crate::upstream::http::server::{HttpRequest, Sender, Server};
 use crate::upstream::http::upload::PendingSuccess;
 
-/// The upstreams of one route.
+/// The upstreams of one service.
 pub(super) struct Connections {
     pub(super) settings: UpstreamSettings,
     groups: Vec<Arc<Group>>,
@@ -79,14 +79,17 @@ impl Connections {
     /// Reads the route's certificates. `pattern` is its target.
     pub(super) fn open(
         route: &HttpRoute,
+        servers: &[HttpServer],
         pattern: &str,
         metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
         let UpstreamSettings { health, is_http2, .. } = &route.upstreams;
         let version = if *is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
-        let check = health.clone().map(|path| Check { path: Some(path), version });
+        // The service of a prefix need not have that path.
+        let health = health.clone().filter(|_| servers == route.services[0]);
+        let check = health.map(|path| Check { path: Some(path), version });
         let api = route.api().map_or(pattern, ApiName::as_str);
-        let groups = Server::all_of(route)?.into_iter().map(|server| {
+        let groups = Server::all_of(route, servers)?.into_iter().map(|server| {
             let name = server.name.clone();
             metrics.add(api, &name, |meters| Group::new(server, pattern, meters, check.clone()))
         });

@@ -3,6 +3,7 @@
 mod creation;
 mod events;
 mod resumed;
+mod resumption;
 mod session;
 mod tasks;
 mod turn;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::http::{McpCall, McpEndpoint, McpError, McpHead, with_hyphens};
 use cmtp_spec::remedies;
+use hyper::Method;
 use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
 
@@ -22,6 +24,7 @@ use crate::service::plan::BodyCheck;
 use crate::storage::task_creators::TaskCreators;
 use crate::upstream::fields::bad;
 use crate::upstream::http::mcp::resumed::stop_at_tool_result;
+pub(super) use crate::upstream::http::mcp::resumption::Resumption;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
 pub(super) use crate::upstream::http::mcp::tasks::Tasks;
@@ -59,21 +62,27 @@ pub(super) struct InSession {
 }
 
 impl McpCheck {
-    /// Checks the line and the headers that the server would get.
+    /// Checks the line and the headers that the server would get. `fixed_query` is the route's.
     pub(super) fn of(
         endpoint: &McpEndpoint,
+        fixed_query: Option<&str>,
         line: &RequestLine,
         headers: &HeaderMap,
         is_write: bool,
     ) -> Result<Self, Refusal> {
         let path = endpoint.server_path(&line.path);
-        // [MCP-11] Some servers respond to every path alike.
-        let is_of_stream = |name: &str| [SESSION, LAST_EVENT].contains(&&*with_hyphens(name));
-        if path != endpoint.as_str() && headers.keys().any(|it| is_of_stream(it.as_str())) {
-            return Err(bad("only the MCP endpoint takes mcp-session-id and last-event-id"));
+        let mut query = line.query.as_str();
+        if path != endpoint.as_str() {
+            check_no_session(headers)?;
+        } else if let Some(fixed) = fixed_query {
+            // [MCP-21] The query MUST be absent, empty or the route's.
+            if !["", fixed].contains(&query) {
+                return Err(bad("this MCP route adds its own query; remove the request's"));
+            }
+            query = "";
         }
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-        let head = endpoint.head(line.method.as_str(), path, Some(line.query.as_str()), headers);
+        let head = endpoint.head(line.method.as_str(), path, Some(query), headers);
         let head = head.map_err(|it| rejection(&it))?;
         Ok(Self {
             head,
@@ -190,11 +199,22 @@ impl InSession {
     }
 }
 
-/// [MCP-18] Makes a request open a new stream, in place of resuming one.
-pub(super) fn remove_last_event(headers: &mut HeaderMap) {
-    for name in Vec::from_iter(headers.keys().filter(|it| is_last_event(it)).cloned()) {
-        headers.remove(name);
+/// [MCP-11] Rejects a session outside the endpoint, because some servers respond to every path alike.
+pub(super) fn check_no_session(headers: &HeaderMap) -> Result<(), Refusal> {
+    let is_of_stream = |name: &str| [SESSION, LAST_EVENT].contains(&&*with_hyphens(name));
+    if headers.keys().any(|it| is_of_stream(it.as_str())) {
+        return Err(bad("only the MCP endpoint takes mcp-session-id and last-event-id"));
     }
+    Ok(())
+}
+
+/// [MCP-22] Denies a `DELETE` that names no session, because the node's own permit covers it.
+pub(super) fn check_ends_session(method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
+    if method == Method::DELETE && !headers.contains_key(SESSION) {
+        let detail = "DELETE ends an MCP session; send its ID in mcp-session-id";
+        return Err(Refusal::forbidden(detail).without_effect());
+    }
+    Ok(())
 }
 
 fn is_last_event(name: &HeaderName) -> bool {

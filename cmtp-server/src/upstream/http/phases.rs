@@ -87,16 +87,15 @@ impl HttpRequest<'_> {
             is_of_listener: self.is_of_listener,
             deadline: options.deadline,
         };
-        let mut reply =
-            match self.service.connections.send(request, options, budget.account()).await {
-                Ok(mut exchange) => {
-                    self.note_response(&exchange, span);
-                    let status = exchange.response.status();
-                    exchange.lease.success = unsent.and_then(|it| it.check_for(status));
-                    self.read_response(exchange, input, info, budget, extras).await
-                }
-                Err(failure) => Err(failure.refusal(!info.is_write)),
-            };
+        let mut reply = match self.connections.send(request, options, budget.account()).await {
+            Ok(mut exchange) => {
+                self.note_response(&exchange, span);
+                let status = exchange.response.status();
+                exchange.lease.success = unsent.and_then(|it| it.check_for(status));
+                self.read_response(exchange, input, info, budget, extras).await
+            }
+            Err(failure) => Err(failure.refusal(!info.is_write)),
+        };
         if let Some(mcp) = self.mcp.take() {
             reply = Box::pin(mcp.end_with(reply, tasks)).await;
         }
@@ -105,8 +104,11 @@ impl HttpRequest<'_> {
 
     /// Gives the request its final path, and the node's headers.
     fn complete_head(&mut self, call: &Call<'_>, body: &Bytes) -> Result<(), Refusal> {
-        let Self { service, line, headers, kind, .. } = self;
+        let Self { service, line, headers, kind, mcp, .. } = self;
         if let Some(api) = &service.api {
+            if mcp.is_some() {
+                api.restore_endpoint(line)?;
+            }
             api.add_base_path(line, headers)?;
         }
         if let CallKind::Grpc(grpc) = kind {
@@ -131,7 +133,7 @@ impl HttpRequest<'_> {
         if self.is_http2() || self.kind.is_websocket() {
             return;
         }
-        let keepalive = self.service.connections.settings.keepalive;
+        let keepalive = self.connections.settings.keepalive;
         // [DUP-15] A service that ignores a streamed body might take it for the next request.
         let may_reuse =
             self.duplex.is_none() && keepalive.unwrap_or(self.owner.is_some() || body.is_empty());
@@ -233,7 +235,7 @@ impl HttpRequest<'_> {
 
     fn is_http2(&self) -> bool {
         match self.kind {
-            CallKind::Plain => self.service.connections.settings.is_http2,
+            CallKind::Plain => self.connections.settings.is_http2,
             // [HTP-25] A node MUST send a gRPC call over HTTP/2.
             CallKind::Grpc(_) => true,
             CallKind::WebSocket(_) => false,

@@ -149,8 +149,11 @@ enum ServerAddress {
 }
 
 impl Server {
-    /// Returns the upstreams of a route. Reads its certificates.
-    pub(super) fn all_of(route: &HttpRoute) -> Result<Vec<Self>, HttpRouteError> {
+    /// Returns some upstreams of a route. Reads its certificates.
+    pub(super) fn all_of(
+        route: &HttpRoute,
+        servers: &[HttpServer],
+    ) -> Result<Vec<Self>, HttpRouteError> {
         let settings = &route.upstreams.tls;
         let is_tls = route.bus_auth() == BusAuth::HTTPS;
         let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
@@ -160,7 +163,7 @@ impl Server {
             let proxy = is_external.then(|| optional_proxy(&server.name)).flatten();
             Ok(Self { proxy, ..server })
         };
-        route.servers.iter().map(open).collect()
+        servers.iter().map(open).collect()
     }
 
     fn new(

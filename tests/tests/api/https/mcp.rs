@@ -4,6 +4,7 @@ mod callers;
 mod calls;
 mod operation;
 mod parsers;
+mod paths;
 mod policies;
 mod resumed;
 mod sessions;

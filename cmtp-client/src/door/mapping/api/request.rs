@@ -53,9 +53,8 @@ impl ApiRequest {
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
         }
         let mcp = route
-            .mcp
-            .as_ref()
-            .map(|it| mcp::read_head(it, head, method).map(Box::new))
+            .mcp_at(head.uri.path())
+            .map(|it| mcp::read_head(it, head, method, route.mcp_query).map(Box::new))
             .transpose()?;
         // Some clients send bytes outside ASCII as they are.
         let text = Cow::from(utf8_percent_encode(head.uri.path(), CONTROLS));

@@ -10,6 +10,8 @@ pub(super) struct McpPath<'a> {
     api: &'a str,
     endpoint: &'a McpEndpoint,
     path: String,
+    /// Whether the path has ordinary requests too.
+    is_listed: bool,
 }
 
 impl<'a> McpPath<'a> {
@@ -19,12 +21,21 @@ impl<'a> McpPath<'a> {
         let (name, path) = text.split_at(text.find('/')?);
         let (api, endpoint) =
             config.mcp_endpoints().into_iter().find(|it| it.0.as_str() == name)?;
-        Some(Self { api: api.as_str(), endpoint, path: path.to_owned() })
+        Some(Self {
+            api: api.as_str(),
+            endpoint,
+            path: path.to_owned(),
+            is_listed: config.lists_path(api, path),
+        })
     }
 
     /// Returns whether all calls to this path and below it are writes.
     pub(super) fn has_only_writes(&self) -> bool {
-        self.endpoint.has_writes_within(&self.path) && !self.endpoint.has_reads_within(&self.path)
+        self.endpoint.has_writes_within(&self.path) && !self.has_reads()
+    }
+
+    fn has_reads(&self) -> bool {
+        self.is_listed || self.endpoint.has_reads_within(&self.path)
     }
 
     /// Returns a warning if a permit for this path allows no call.
@@ -34,13 +45,12 @@ impl<'a> McpPath<'a> {
                 "this policy allows no call, because these MCP calls are writes; pass --write";
             return (!allows_writes).then(|| warning.to_owned());
         }
-        (!self.endpoint.has_reads_within(&self.path)).then(|| self.unused())
+        (!self.has_reads()).then(|| self.unused())
     }
 
     /// Returns a warning if no call has exactly this path, in this form.
     pub(super) fn request_warning(&self, is_write: bool) -> Option<String> {
-        let is_used =
-            self.has_only_writes() || !is_write && self.endpoint.has_reads_within(&self.path);
+        let is_used = self.is_listed || self.has_only_writes() || !is_write && self.has_reads();
         (!is_used).then(|| self.unused())
     }
 

@@ -8,8 +8,14 @@ use super::AUTH_API;
 use crate::api::client::Call;
 use crate::api::https::{CONFIG, Public, with};
 
-const OPAQUE: [&str; 5] =
-    ["/b/a%252F..%252Fb", "/b/line%09break", "/a/%2e%2e/admin", "/a/..;/admin", "/a%00"];
+const OPAQUE: [&str; 6] = [
+    "/b/a%252F..%252Fb",
+    "/b/line%09break",
+    "/a/%2e%2e/admin",
+    "/a/..;/admin",
+    "/a%00",
+    "//orders",
+];
 
 #[test]
 fn an_opaque_path_passes_unchanged_and_has_a_proof() {
@@ -50,7 +56,7 @@ fn an_opaque_path_passes_unchanged_and_has_a_proof() {
         assert!(error.contains("may mean any other"), "{error}");
         assert_eq!(public.users().len(), 2 * OPAQUE.len());
     }
-    for path in ["/a/../admin", "/./a", "//a/%2e%2e"] {
+    for path in ["/a/../admin", "/./a", "//a/../b"] {
         public.scene.rejects(&public.door, &Call::new(&format!("GET {path}")), 400);
     }
     public.scene.audit();
@@ -70,6 +76,7 @@ fn an_opaque_path_is_rejected_wherever_it_could_matter() {
     let open = CONFIG.replace("[https]", AUTH_API);
     for config in [
         open.replace("UPSTREAM", "UPSTREAM/base"),
+        open.replace("auth =", "paths = { '/b' = 'unix:/b' }\nauth ="),
         open.replace("auth =", "amounts = [\"/balance\"]\nauth ="),
         open.replace("auth =", "withhold-request = [\"/login\"]\nauth ="),
         format!("[[route]]\ntarget = \"0xS:shop:admin:**\"\nto = \"local:echo\"\n{open}"),

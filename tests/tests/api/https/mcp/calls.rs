@@ -28,7 +28,16 @@ fn each_vector_has_its_path_or_never_reaches_the_server() {
             assert!(ada.stopped(vector.call(), 200).text().contains("the tasks of all users"));
             continue;
         }
-        let arrived = ada.scene.passes(ada.door, &ada.signed_in(vector.call()));
+        // [MCP-22]
+        if vector.text("method") == "DELETE" {
+            ada.stopped(vector.call(), 405);
+            continue;
+        }
+        assert_eq!(ada.send(vector.call()).status(), 200, "{}", vector.call().0);
+        let arrived = ada.scene.upstream.take_one();
+        let sent = vector.call().0;
+        assert_eq!(arrived.line, sent.line.replace(" /mcp/ ", " /mcp "));
+        assert!(arrived.body == sent.body, "{arrived}");
         let path = ApiPath::parse(vector.text("derived")).unwrap();
         let target = path.target(&"shop".parse().unwrap(), vector.0["isWrite"] == true);
         assert_eq!(arrived.header("cmtp-target"), target.target());

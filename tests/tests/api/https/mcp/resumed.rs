@@ -57,7 +57,7 @@ fn a_user_who_has_called_no_tool_gets_no_result_from_a_resumed_stream() {
         assert_cut(&tools, resume());
         assert_cut(&tools, Call::new("GET /mcp").header("last_event_id", "1"));
         let node = &mut tools.public.scene.node;
-        node.await_log("set mcp-resume = false");
+        node.await_log("or set mcp-resume = false");
         node.kill();
         if loses_index {
             fs::remove_file(node.data().join("index")).unwrap();
@@ -76,12 +76,18 @@ fn a_user_who_has_called_no_tool_gets_no_result_from_a_resumed_stream() {
 #[test]
 fn a_route_can_keep_its_server_from_resuming_streams() {
     // [MCP-18]
-    for (keys, expected) in [("", 1), ("mcp-resume = false", 0)] {
-        Tools::with_config(&config(keys)).each_way(|way| {
+    const NOTICE: &str = "MCP API shop resumes a stream";
+    for (keys, expected) in [("", 1), ("mcp-resume = true", 1), ("mcp-resume = false", 0)] {
+        let tools = Tools::with_config(&config(keys));
+        tools.each_way(|way| {
             assert_eq!(way.send(resume().header("last_event_id", "1")).status(), 200);
             let request = way.scene.upstream.take_one();
             let counts = ["last-event-id", "last_event_id"].map(|it| request.values(it).len());
             assert_eq!(counts, [expected; 2], "{keys}");
         });
+        match keys {
+            "" => drop(tools.public.scene.node.await_log(NOTICE)),
+            _ => tools.public.assert_log_lacks(NOTICE),
+        }
     }
 }

@@ -46,6 +46,28 @@ fn only_its_owner_can_use_a_session() {
 }
 
 #[test]
+fn its_owner_ends_a_session_without_a_permit() {
+    // [MCP-22]
+    let tools = Tools::new();
+    let end = |session: &str| Call::new("DELETE /mcp").header(SESSION, session);
+    let bot = tools.listener();
+    let ada = Way { key: Some(&tools.public.key), ..tools.listener() };
+    bot.stopped(end(&ada.open_session()), 404);
+    bot.stopped(end("s1"), 404);
+    bot.stopped(Call::new("DELETE /mcp"), 405);
+    assert_eq!(bot.send(end(&bot.open_session())).status(), 200);
+    let arrived = bot.scene.upstream.take_one();
+    assert_eq!((&*arrived.line, arrived.header(SESSION)), ("DELETE /mcp HTTP/1.1", "s1"));
+    // The permit opens no other request under that target.
+    bot.stopped(Call::new("POST /mcp/session"), 404);
+    bot.scene.audit();
+
+    bot.scene.add_policy(r#"forbid (principal, action == Action::"write", resource);"#);
+    let session = bot.open_session();
+    until("the policy applies", || (bot.send(end(&session)).status() == 405).then_some(()));
+}
+
+#[test]
 fn a_session_stays_with_its_upstream() {
     // [MCP-19]
     let second = Upstream::start();
