@@ -44,7 +44,7 @@ nats_released() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: --ignored
 }
 
-long_suite https-proxies "HTTP clients get proofs with Squid as the only way out, and through nginx, HAProxy and Varnish; as root"
+long_suite https-proxies "clients and a node with Squid as the only way out, and a node behind nginx, Caddy, HAProxy and Varnish; as root"
 https_proxies() {
     tests/install parity javascript https-proxies released
     cargo build --profile test --workspace --locked --lib --bins --test all

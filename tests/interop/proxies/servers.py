@@ -13,7 +13,7 @@ RELEASED = Path(os.environ["CMTP_RELEASED"])
 SQUID = "10.0.1.1", 3128
 DOMAIN = "shop.test"
 # Only Squid knows these names. Each also has the prefix `open-`, for an API that checks no credentials.
-ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "released"], 10)}
+ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "released", "outside"], 10)}
 FRONTS = ["nginx", "haproxy", "varnish"]
 BACKEND = "127.0.0.1:8080"
 
@@ -65,6 +65,8 @@ class Servers:
             http_port {SQUID[0]}:{SQUID[1]}
             acl SSL_ports port 443 8443
             http_access allow CONNECT SSL_ports
+            acl Safe_ports port 80
+            http_access allow !CONNECT Safe_ports
             http_access deny all
             hosts_file {folder}/hosts
             dns_nameservers 127.0.0.1
@@ -134,23 +136,25 @@ class Servers:
     def start_nginx(self):
         """It caches and compresses all that it may."""
         address = f"{ADDRESSES['nginx']}:443"
-        temporary = "".join(f"{kind}_temp_path nginx-{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        config = self.write("nginx.conf", f"""
-            daemon off; user root; pid nginx.pid; error_log stderr; events {{}}
-            http {{
-                access_log off; {temporary}
-                proxy_cache_path nginx-cache keys_zone=api:1m;
-                gzip on; gzip_types *; gzip_proxied any;
-                server {{
-                    listen {address} ssl; ssl_certificate {self.authority.certificate}; ssl_certificate_key {self.authority.key};
-                    location / {{
-                        proxy_pass http://{BACKEND}; proxy_set_header Host $host;
-                        proxy_cache api; proxy_cache_key $host$request_uri; proxy_cache_valid any 10m;
-                    }}
+        command = self.nginx("nginx", f"""
+            proxy_cache_path nginx-cache keys_zone=api:1m;
+            gzip on; gzip_types *; gzip_proxied any;
+            server {{
+                listen {address} ssl; ssl_certificate {self.authority.certificate}; ssl_certificate_key {self.authority.key};
+                location / {{
+                    proxy_pass http://{BACKEND}; proxy_set_header Host $host;
+                    proxy_cache api; proxy_cache_key $host$request_uri; proxy_cache_valid any 10m;
                 }}
             }}
         """)
-        self.start_listening("operator", address, TOOLS / "nginx/nginx", "-e", "stderr", "-p", self.folder, "-c", config)
+        self.start_listening("operator", address, *command)
+
+    def nginx(self, name, http):
+        """Returns the command for an nginx with this content of its `http` block."""
+        temporary = "".join(f"{kind}_temp_path {name}-{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        main = f"daemon off; user root; pid {name}.pid; error_log stderr; events {{}}"
+        config = self.write(f"{name}.conf", f"{main} http {{ access_log off; {temporary} {http} }}")
+        return [TOOLS / "nginx/nginx", "-e", "stderr", "-p", self.folder, "-c", config]
 
     def start_varnish_and_haproxy(self):
         """Varnish has its built-in rules. It has no TLS, so HAProxy decrypts for it, without reading the HTTP."""
