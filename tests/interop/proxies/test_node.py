@@ -82,7 +82,7 @@ def test_a_node_reaches_every_other_party(world, servers, squid_log):
         "AWS_SECRET_ACCESS_KEY": Imitation.SECRET,
     }
     node = world.start("cmtpd", "serve", "--data", "inside", "--config", config, **variables)
-    did = node.says(r"cmtpd listens on \S+ as (did:key:\w+)\s")[1]
+    node.says("cmtpd listens on")
     world.run("cmtpd", "policy", "allow", "llm", "--user", "corp/ada", "--write", "--data", "inside")
 
     with httpx.Client(base_url="http://localhost:8444", headers={"authorization": f"Bearer {token_of(key)}"}, timeout=TIMEOUT_SECONDS) as client:
