@@ -13,7 +13,7 @@ from untested import UNTESTED
 
 ROOT = Path(__file__).resolve().parents[2]
 # These are configuration or output, apart from console blocks, which tests/tests/readme.rs runs.
-OTHER_LANGUAGES = {"cedar", "console", "haproxy", "json", "text", "toml", "yaml"}
+OTHER_LANGUAGES = {"caddyfile", "cedar", "console", "haproxy", "json", "nginx", "text", "toml", "yaml"}
 
 
 def fenced(page):

@@ -30,7 +30,8 @@ def test_the_release_verifies_the_proofs_and_audits_the_decisions(shop):
         ("0xS:tools:mcp:response", 202),
         ("0xSW:tools:mcp:tools:call:search", 200),
         ("0xSW:tools:mcp:tools:call:refund", 403),
-        ("0xSW:tools:mcp:session", 403),
+        # [MCP-22] A user of the listener needs no permit for this.
+        ("0xSW:tools:mcp:session", 200),
     }
     assert expected <= {(call["target"], call["status"]) for call in calls}
 
