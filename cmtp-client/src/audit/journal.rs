@@ -254,7 +254,7 @@ impl Journal {
             return Ok(Next::End);
         }
         for _ in 0..ATTEMPTS {
-            let files = files(&self.folder)?;
+            let files = self.further_files()?;
             let newest = files.last().map(|(first, _)| *first);
             let is_next = |first: u64| first >= self.next && Some(first) != self.opened;
             let Some((first, path)) = files.into_iter().find(|(first, _)| is_next(*first)) else {
@@ -288,6 +288,15 @@ impl Journal {
         }
         let source = io::Error::from(io::ErrorKind::NotFound);
         Err(AuditError::Io { path: self.folder.clone(), source })
+    }
+
+    /// Returns the next segment, or else lists all files. A listing for each segment would take quadratic time.
+    fn further_files(&self) -> Result<Vec<(u64, PathBuf)>, AuditError> {
+        let segment = self.folder.join(format!("{:020}.{ENTRIES}", self.next));
+        if self.opened != Some(self.next) && segment.exists() {
+            return Ok(vec![(self.next, segment)]);
+        }
+        files(&self.folder)
     }
 
     fn open_wal(&mut self, path: &Path) -> io::Result<bool> {

@@ -1,6 +1,6 @@
 //! Expired messages in `cmtp audit search` and `cmtp audit show`.
 
-use cmtp_tests::stdout_of;
+use cmtp_tests::{binary, stdout_of};
 use serde_json::Value;
 
 use super::Scene;
@@ -23,4 +23,23 @@ async fn an_expired_request_is_listed_as_expired() {
     let contents: Vec<_> = rows.iter().map(|row| row["content"].clone()).collect();
     assert_eq!(contents, ["expired", "readable"]);
     assert!(audit("show", &[&rows[0]["index"].to_string()]).contains("\ncontent  expired: "));
+}
+
+#[test]
+fn a_search_does_not_list_the_journal_for_each_segment() {
+    let mut scene = Scene::new("");
+    let listings = [1, 20].map(|calls| {
+        for _ in 0..calls {
+            scene.says(&format!("call ~0xS:echo -d {}", "x".repeat(100_000)));
+        }
+        scene.stop();
+        let trace = scene.home.file("trace");
+        let mut strace = scene.home.command_of("strace".as_ref());
+        strace.args(["-f", "-e", "trace=openat", "-o"]).arg(&trace).arg(binary("cmtp"));
+        stdout_of(strace.args(["audit", "search"]).arg(scene.node.data()));
+        scene.node.restart();
+        let trace = std::fs::read_to_string(trace).unwrap();
+        trace.lines().filter(|it| it.contains("journal\"") && it.contains("O_DIRECTORY")).count()
+    });
+    assert!(listings[0] > 0 && listings[1] <= listings[0] + 2, "{listings:?}");
 }
