@@ -2,6 +2,7 @@
 //! Retention.
 
 mod clock;
+mod faults;
 mod followers;
 mod groups;
 mod search;
@@ -69,6 +70,10 @@ impl Scene {
             Some(1) => String::from_utf8_lossy(&output.stderr[..3]).into_owned(),
             _ => panic!("{line}: {output:?}"),
         }
+    }
+
+    fn warns_of(&self, text: &str) -> bool {
+        Vec::from_iter(self.cmtpd("status").split_whitespace()).join(" ").contains(text)
     }
 
     fn versions(&self, key: &str) -> Vec<u64> {

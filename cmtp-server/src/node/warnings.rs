@@ -56,7 +56,7 @@ pub(crate) enum WarningSubject {
     OwnSession,
     /// The directory of peers.
     Peers,
-    /// A jump of the clock that retention does not follow yet.
+    /// Anything that delays retention.
     Retention,
     /// The timestamp authority.
     Timestamps,

@@ -7,12 +7,6 @@ use cmtp_tests::until;
 
 use super::Scene;
 
-impl Scene {
-    fn warns_of(&self, text: &str) -> bool {
-        self.cmtpd("status").contains(text)
-    }
-}
-
 #[test]
 fn writes_and_reads_use_the_corrected_clock() {
     // [STT-4] [AUD-14]

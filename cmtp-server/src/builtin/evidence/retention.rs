@@ -3,12 +3,14 @@
 //!
 //! No progress is stored. If a crash interrupts a sweep, the next sweep finds the remaining work.
 
+mod space;
 mod sweep;
 
 use std::collections::HashSet;
-use std::io;
+use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use cmtp_base::text::format_duration;
 use cmtp_codec::journal::Degree;
@@ -16,7 +18,7 @@ use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::builtin::evidence::destroy::{blocking, destroy_keys};
-pub(crate) use crate::builtin::evidence::retention::sweep::is_worth_compacting;
+pub(crate) use crate::builtin::evidence::retention::space::is_worth_compacting;
 use crate::builtin::evidence::retention::sweep::{Due, Sweep};
 use crate::builtin::state::{Rows, State};
 use crate::clock;
@@ -36,6 +38,8 @@ pub(crate) struct Retention {
     state: State,
     /// Files in which nothing is left to expire.
     swept: HashSet<u64>,
+    /// The time for which the current sweep has waited for other programs.
+    waited: Duration,
 }
 
 /// The current retention settings.
@@ -59,15 +63,16 @@ impl Retention {
             checkpoint_timeout: 2 * interval + POLL_INTERVAL,
             state,
             swept: HashSet::new(),
+            waited: Duration::ZERO,
         }
     }
 
     /// Sweeps immediately, then hourly and whenever the settings change. Never returns.
     ///
-    /// `warn` is given a warning while retention does not follow the wall clock, and `None`
-    /// otherwise.
+    /// `warn` is given a warning while retention is delayed, and `None` otherwise.
     pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
         let (mut last, mut steady) = (None, self.start_clock(rules().clock_wait).await);
+        let mut failure = None;
         loop {
             let (Rules { settings, clock_wait }, reading) = (rules(), read_clocks());
             // [RET-6] One wrong reading of the clock must not destroy anything.
@@ -75,21 +80,28 @@ impl Retention {
             let is_on = settings != RetentionSettings::default();
             // An ordinary start lags by about `clock_wait`.
             let is_far = reading.wall - now > micros(clock_wait).saturating_add(HOUR);
-            warn((is_on && is_far).then(|| clock_jump_warning(reading.wall - now, clock_wait)));
+            let jump = is_far.then(|| clock_jump_warning(reading.wall - now, clock_wait));
+            let report = |failure: Option<String>| warn(jump.clone().or(failure).filter(|_| is_on));
+            report(failure.clone());
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
             if is_due && is_on {
-                match self.sweep(settings, now).await {
-                    Ok(()) => last = Some((settings, now)),
+                failure = match self.sweep(settings, now, &report).await {
+                    Ok(()) => {
+                        last = Some((settings, now));
+                        None
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "retention sweep failed; retrying");
-                        sleep(RETRY_DELAY.max(started.elapsed())).await;
-                        continue;
+                        Some(format!("old calls do not expire, because retention fails: {error}"))
                     }
-                }
+                };
             }
-            // Pause at least as long as the sweep took, so that callers get the disk half of the
+            report(failure.clone());
+            // Pause at least as long as the sweep worked, so that callers get the disk half of the
             // time however much data has to be rescanned.
-            sleep(POLL_INTERVAL.max(started.elapsed())).await;
+            let worked = started.elapsed().saturating_sub(mem::take(&mut self.waited));
+            let least = if failure.is_some() && is_on { RETRY_DELAY } else { POLL_INTERVAL };
+            sleep(least.max(worked)).await;
         }
     }
 
@@ -104,7 +116,12 @@ impl Retention {
         SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
     }
 
-    async fn sweep(&mut self, settings: RetentionSettings, now: u64) -> Result<(), RetentionError> {
+    async fn sweep(
+        &mut self,
+        settings: RetentionSettings,
+        now: u64,
+        warn: &impl Fn(Option<String>),
+    ) -> Result<(), RetentionError> {
         let mut sweep = Sweep::new(self.state.clone(), settings, now);
         let until = sweep.until();
         let mut files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
@@ -113,7 +130,7 @@ impl Retention {
             let is_log = !self.journal.is_moved(first);
             // On a full disk, expiring the earlier files frees the space needed to move a log file.
             if is_log || sweep.is_note_full() {
-                self.expire(sweep.take()).await?;
+                self.expire(sweep.take(), warn).await?;
             }
             if is_log {
                 // [ERA-3] A quiet node may write to one log for years.
@@ -123,23 +140,22 @@ impl Retention {
                 .run_blocking(move |journal| sweep.read(journal, first).map(|()| sweep))
                 .await?;
         }
-        self.expire(sweep.take()).await?;
-        self.swept.extend(sweep.swept);
+        self.expire(sweep.take(), warn).await?;
+        self.swept.extend(sweep.space.swept);
         Ok(())
     }
 
-    async fn expire(&self, due: Due) -> Result<(), RetentionError> {
+    async fn expire(
+        &mut self,
+        due: Due,
+        warn: &impl Fn(Option<String>),
+    ) -> Result<(), RetentionError> {
         let Due { expiry, mut rows, files, events } = due;
         let pieces: Vec<u64> = expiry.pieces.iter().cloned().flatten().collect();
         if pieces.is_empty() && files.is_empty() {
             return Ok(());
         }
-        let locked = loop {
-            match self.journal.lock_records()? {
-                Some(locked) => break locked,
-                None => sleep(POLL_INTERVAL).await,
-            }
-        };
+        let locked = self.lock_records(warn).await?;
         if !pieces.is_empty() {
             let state_rows = self.state.rows().clone();
             let losses = self
@@ -165,6 +181,27 @@ impl Retention {
             Ok(files.into_iter().try_for_each(|first| journal.compact(first))?)
         })
         .await
+    }
+
+    /// Waits until no other program reads the journal.
+    async fn lock_records(&mut self, warn: &impl Fn(Option<String>)) -> io::Result<File> {
+        let started = clock::now();
+        let mut has_warned = false;
+        loop {
+            if let Some(locked) = self.journal.lock_records()? {
+                if has_warned {
+                    warn(None);
+                }
+                return Ok(locked);
+            }
+            if !has_warned && clock::now().saturating_sub(started) >= HOUR {
+                warn(Some(HELD.to_owned()));
+                has_warned = true;
+            }
+            let paused = Instant::now();
+            sleep(POLL_INTERVAL).await;
+            self.waited += paused.elapsed();
+        }
     }
 
     /// Runs `work` on a thread that may block on the disk.
@@ -201,8 +238,12 @@ enum RetentionError {
     Destroy(#[from] DestroyError),
     #[error("{}", .0.detail)]
     Index(Refusal),
+    #[error("cannot read journal/{first:020}.records with its entries: {source}")]
+    Unreadable { first: u64, source: io::Error },
 }
 
+const HELD: &str = "old calls do not expire, because an audit, a search or a backup has held the journal for over an hour; \
+                    end that command";
 /// One hour in microseconds.
 const HOUR: u64 = 3_600_000_000;
 /// Interval between checks of the clock, the settings and the lock.

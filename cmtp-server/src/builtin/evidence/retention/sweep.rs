@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use std::{io, mem};
 
-use cmtp_codec::journal::{Expiry, Hidden, Record};
+use cmtp_codec::journal::{Commit, Expiry, Hidden, Record};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 
 use crate::builtin::contracts;
 use crate::builtin::events::{groups, store};
 use crate::builtin::evidence::retention::RetentionError;
+use crate::builtin::evidence::retention::space::Space;
 use crate::builtin::state::{KeyState, Rows, State, Written, written};
 use crate::clock::micros;
 use crate::config::RetentionSettings;
@@ -28,8 +29,8 @@ pub(super) struct Sweep {
     state: State,
     settings: RetentionSettings,
     now: u64,
-    /// Entries of the messages whose end has not been read yet, keyed by first entry.
-    open: HashMap<u64, Vec<u64>>,
+    /// Entries and sizes of the messages whose end has not been read yet, keyed by first entry.
+    open: HashMap<u64, Vec<(u64, usize)>>,
     /// Superseded rows of retained group and contract writes, with the entries of those writes.
     outdated: HashMap<Vec<u8>, Vec<u64>>,
     pieces: Vec<u64>,
@@ -37,8 +38,7 @@ pub(super) struct Sweep {
     bytes: usize,
     last: BTreeMap<Digest, u64>,
     due: Due,
-    /// Files in which nothing is left to expire once the due work is done.
-    pub(super) swept: Vec<u64>,
+    pub(super) space: Space,
 }
 
 /// The work that one expiry note covers.
@@ -55,8 +55,8 @@ pub(super) struct Due {
 
 impl Sweep {
     pub(super) fn new(state: State, settings: RetentionSettings, now: u64) -> Self {
-        let (open, outdated, pieces, last, due, swept) = Default::default();
-        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, swept }
+        let (open, outdated, pieces, last, due, space) = Default::default();
+        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, space }
     }
 
     /// Returns the time of the newest entry that may expire.
@@ -67,25 +67,25 @@ impl Sweep {
 
     /// Reads the next file.
     pub(super) fn read(&mut self, journal: &Journal, first: u64) -> Result<(), RetentionError> {
-        // Bytes of ciphertext that have no key after this sweep, and bytes that may expire later.
-        let (mut free, mut left) = (0, 0);
-        for commit in journal.commits_of(first)? {
-            let commit = commit?;
-            let pieces = (commit.first..).zip(&commit.pieces);
-            for (at, piece) in pieces.filter(|(_, piece)| !is_permanent(&piece.entry)) {
-                // The note of an erased group write is permanent, so every sweep must revisit this
-                // file.
-                left += usize::from(self.erased_progress(at, piece)?);
-                let is_free = piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)?;
-                *if is_free { &mut free } else { &mut left } +=
-                    piece.hidden.cores.len() + piece.hidden.content.len();
+        self.space.begin(first);
+        let unreadable = |source| RetentionError::Unreadable { first, source };
+        for commit in journal.commits_of(first).map_err(unreadable)? {
+            self.commit(&commit.map_err(unreadable)?)?;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, commit: &Commit) -> Result<(), RetentionError> {
+        let pieces = (commit.first..).zip(&commit.pieces);
+        for (at, piece) in pieces.filter(|(_, piece)| !is_permanent(&piece.entry)) {
+            // The note of an erased group write is permanent, so every sweep must revisit this file.
+            if self.erased_progress(at, piece)? {
+                self.space.add(at, 1);
             }
-        }
-        if is_worth_compacting(free, left) {
-            self.due.files.push(first);
-        }
-        if left == 0 {
-            self.swept.push(first);
+            self.space.add(at, size(piece));
+            if piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)? {
+                self.space.free(at, size(piece));
+            }
         }
         Ok(())
     }
@@ -101,6 +101,7 @@ impl Sweep {
     pub(super) fn take(&mut self) -> Due {
         let (mut due, mut pieces) = (mem::take(&mut self.due), mem::take(&mut self.pieces));
         self.bytes = 0;
+        due.files = self.space.take_compactable();
         pieces.sort_unstable();
         let runs = pieces.chunk_by(|before, next| before + 1 == *next);
         due.expiry.pieces = runs.filter_map(|run| Some(*run.first()?..=*run.last()?)).collect();
@@ -116,7 +117,7 @@ impl Sweep {
         }
         // [RET-1] Only complete messages expire.
         if !entry.ends_message() {
-            self.open.entry(piece.begin).or_default().push(at);
+            self.open.entry(piece.begin).or_default().push((at, size(piece)));
             return Ok(false);
         }
         let before = self.open.remove(&piece.begin).unwrap_or_default();
@@ -126,7 +127,11 @@ impl Sweep {
         if entry.time > self.until() || !self.expires(at, piece)? {
             return Ok(false);
         }
-        self.pieces.extend(before.into_iter().chain([at]));
+        for (earlier, bytes) in before {
+            self.pieces.push(earlier);
+            self.space.free(earlier, bytes);
+        }
+        self.pieces.push(at);
         self.bytes += piece.hidden.content.len();
         let id = is_write.then(|| writes::id_time(&entry.message_id));
         self.due.expiry.ids = self.due.expiry.ids.max(id);
@@ -252,9 +257,9 @@ impl Sweep {
     }
 }
 
-/// Whether a file is worth rewriting, given the bytes that this would free and those it would copy.
-pub(crate) const fn is_worth_compacting(free: usize, left: usize) -> bool {
-    free * MAX_COPY_RATIO > left
+/// Returns the bytes of ciphertext in a piece.
+fn size(piece: &Record) -> usize {
+    piece.hidden.cores.len() + piece.hidden.content.len()
 }
 
 /// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful
@@ -265,8 +270,6 @@ fn is_permanent(entry: &Entry) -> bool {
     is_own || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
 }
 
-/// Maximum number of bytes that compaction copies per byte reclaimed.
-const MAX_COPY_RATIO: usize = 3;
 /// Number of entries at which a note is full. The last file of a note may exceed this.
 const NOTE_PIECES: usize = 200_000;
 /// Number of rows at which a note is full. The index applies this many without delaying writes.

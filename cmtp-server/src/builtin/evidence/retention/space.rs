@@ -1,0 +1,70 @@
+//! The space that a sweep frees in each file. A message that expires may have begun in an earlier file.
+
+use std::collections::BTreeMap;
+
+/// The ciphertext in the files that a sweep has read.
+#[derive(Default)]
+pub(super) struct Space {
+    /// The files that may still shrink, by first entry.
+    files: BTreeMap<u64, Usage>,
+    /// Files in which nothing is left to expire once the due work is done.
+    pub(super) swept: Vec<u64>,
+}
+
+#[derive(Default)]
+struct Usage {
+    /// Bytes that have no key once the due work is done.
+    free: usize,
+    /// Bytes that may expire later.
+    left: usize,
+}
+
+impl Space {
+    /// Starts to count the file whose first entry is `first`.
+    pub(super) fn begin(&mut self, first: u64) {
+        self.files.insert(first, Usage::default());
+    }
+
+    /// Counts bytes of the entry `at`.
+    pub(super) fn add(&mut self, at: u64, bytes: usize) {
+        if let Some(usage) = self.file_of(at) {
+            usage.left += bytes;
+        }
+    }
+
+    /// Marks bytes as free that [`Self::add`] has counted.
+    pub(super) fn free(&mut self, at: u64, bytes: usize) {
+        if let Some(usage) = self.file_of(at) {
+            usage.left -= bytes;
+            usage.free += bytes;
+        }
+    }
+
+    /// Returns the files that are worth rewriting, and counts them as rewritten.
+    pub(super) fn take_compactable(&mut self) -> Vec<u64> {
+        let mut compactable = Vec::new();
+        self.files.retain(|&first, usage| {
+            if is_worth_compacting(usage.free, usage.left) {
+                compactable.push(first);
+                usage.free = 0;
+            }
+            if usage.left == 0 {
+                self.swept.push(first);
+            }
+            usage.left > 0
+        });
+        compactable
+    }
+
+    fn file_of(&mut self, at: u64) -> Option<&mut Usage> {
+        self.files.range_mut(..=at).next_back().map(|(_, usage)| usage)
+    }
+}
+
+/// Whether a file is worth rewriting, given the bytes that this would free and those it would copy.
+pub(crate) const fn is_worth_compacting(free: usize, left: usize) -> bool {
+    free * MAX_COPY_RATIO > left
+}
+
+/// Maximum number of bytes that compaction copies per byte reclaimed.
+const MAX_COPY_RATIO: usize = 3;
