@@ -35,6 +35,10 @@ impl Authority {
 
     /// Selects the certificate or the fault of the next replies.
     pub fn set_mode(&self, mode: &str) {
+        // On a busy machine, finding RSA keys takes longer than a client waits for its reply.
+        if mode.starts_with("tsa-rsa") || mode.starts_with("pss") {
+            self.issue("tsa-rsa");
+        }
         fs::write(self.file("new-mode"), mode).unwrap();
         fs::rename(self.file("new-mode"), self.file("mode")).unwrap();
     }
