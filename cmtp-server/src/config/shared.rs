@@ -65,7 +65,8 @@ pub(crate) fn stored_table(entry: &str) -> Option<toml::Table> {
     let mut table: toml::Table = entry.parse().ok()?;
     let routes = table.get_mut("route").and_then(toml::Value::as_array_mut).into_iter().flatten();
     for route in routes.filter_map(toml::Value::as_table_mut) {
-        // Earlier releases hid addresses by default. A route that passes them by today's default has `external`.
+        // Earlier releases hid client addresses by default, and stored neither key. Today's release stores
+        // `external = false` for a route that passes addresses by default.
         if route.contains_key("auth") && !route.contains_key("external") {
             route.entry("client-address").or_insert(false.into());
         }
