@@ -18,7 +18,7 @@ use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::builtin::evidence::destroy::{blocking, destroy_keys};
-pub(crate) use crate::builtin::evidence::retention::space::is_worth_compacting;
+pub(crate) use crate::builtin::evidence::retention::space::{ciphertext_size, is_worth_compacting};
 use crate::builtin::evidence::retention::sweep::{Due, Sweep};
 use crate::builtin::state::{Rows, State};
 use crate::clock;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::builtin::events::store;
 use crate::builtin::evidence::destroy::destroy_keys;
-use crate::builtin::evidence::retention::is_worth_compacting;
+use crate::builtin::evidence::retention::{ciphertext_size, is_worth_compacting};
 use crate::builtin::state::{Rows, written};
 use crate::clock;
 use crate::node::replica::Replica;
@@ -172,10 +172,9 @@ impl Replica {
     fn compact(&self, first: u64) -> io::Result<()> {
         let (mut free, mut left) = (0, 0);
         for commit in self.journal().commits_of(first)? {
-            for Record { hidden, .. } in commit?.pieces {
-                let is_free = hidden.keys == Hidden::EMPTIED.keys;
-                *if is_free { &mut free } else { &mut left } +=
-                    hidden.cores.len() + hidden.content.len();
+            for piece in commit?.pieces {
+                let is_free = piece.hidden.keys == Hidden::EMPTIED.keys;
+                *if is_free { &mut free } else { &mut left } += ciphertext_size(&piece);
             }
         }
         if is_worth_compacting(free, left) { self.journal().compact(first) } else { Ok(()) }

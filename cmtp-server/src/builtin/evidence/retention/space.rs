@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use cmtp_codec::journal::Record;
+
 /// The ciphertext in the files that a sweep has read.
 #[derive(Default)]
 pub(super) struct Space {
@@ -59,6 +61,11 @@ impl Space {
     fn file_of(&mut self, at: u64) -> Option<&mut Usage> {
         self.files.range_mut(..=at).next_back().map(|(_, usage)| usage)
     }
+}
+
+/// Returns the bytes of a piece that a rewrite drops once its keys are destroyed.
+pub(crate) fn ciphertext_size(piece: &Record) -> usize {
+    piece.hidden.cores.len() + piece.hidden.content.len()
 }
 
 /// Whether a file is worth rewriting, given the bytes that this would free and those it would copy.

@@ -14,7 +14,7 @@ use cmtp_spec::{EntryType, Opcode, Status};
 use crate::builtin::contracts;
 use crate::builtin::events::{groups, store};
 use crate::builtin::evidence::retention::RetentionError;
-use crate::builtin::evidence::retention::space::Space;
+use crate::builtin::evidence::retention::space::{Space, ciphertext_size};
 use crate::builtin::state::{KeyState, Rows, State, Written, written};
 use crate::clock::micros;
 use crate::config::RetentionSettings;
@@ -82,9 +82,9 @@ impl Sweep {
             if self.erased_progress(at, piece)? {
                 self.space.add(at, 1);
             }
-            self.space.add(at, size(piece));
+            self.space.add(at, ciphertext_size(piece));
             if piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)? {
-                self.space.free(at, size(piece));
+                self.space.free(at, ciphertext_size(piece));
             }
         }
         Ok(())
@@ -117,7 +117,7 @@ impl Sweep {
         }
         // [RET-1] Only complete messages expire.
         if !entry.ends_message() {
-            self.open.entry(piece.begin).or_default().push((at, size(piece)));
+            self.open.entry(piece.begin).or_default().push((at, ciphertext_size(piece)));
             return Ok(false);
         }
         let before = self.open.remove(&piece.begin).unwrap_or_default();
@@ -255,11 +255,6 @@ impl Sweep {
     fn before(&self, age: Duration) -> u64 {
         self.now.saturating_sub(micros(age))
     }
-}
-
-/// Returns the bytes of ciphertext in a piece.
-fn size(piece: &Record) -> usize {
-    piece.hidden.cores.len() + piece.hidden.content.len()
 }
 
 /// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful
