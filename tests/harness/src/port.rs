@@ -36,8 +36,8 @@ fn try_reserve(port: u16) -> bool {
 }
 
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// Above the default ports that the manual's examples use.
-const FIRST: u16 = 10_000;
+/// Above the default ports that the manual's examples use, and above 10080, the last port that browsers and `fetch` block.
+const FIRST: u16 = 10_081;
 
 #[cfg(test)]
 mod tests {
