@@ -299,16 +299,31 @@ fn matches(expected: &str, said: &str) -> bool {
     if expected.trim().is_empty() {
         return true;
     }
-    let mut rest = said.trim();
-    for (number, part) in expected.trim().split('…').enumerate() {
-        let part = part.trim_matches('\n');
-        match rest.find(part) {
-            Some(0) => rest = &rest[part.len()..],
-            Some(at) if number > 0 => rest = &rest[at + part.len()..],
-            _ => return false,
-        }
+    let mut parts = expected.trim().split('…').map(|part| part.trim_matches('\n'));
+    let Some(rest) = parts.next().and_then(|first| said.trim().strip_prefix(first)) else {
+        return false;
+    };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    // The last part is tied to the end. Its text may also occur earlier, such as in a random DID.
+    let middle = rest.strip_suffix(last);
+    middle.and_then(|it| parts.try_fold(it, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+#[test]
+fn an_ellipsis_matches_any_text() {
+    for (expected, said, is_match) in [
+        ("…hi", "did:key:z6Mkhi\nhi", true),
+        ("…hi", "hi there", false),
+        ("a…b…c", "a c b c b c", true),
+        ("a…b…c", "a c b", false),
+        ("ab…bc", "abc", false),
+        ("a\n…\nb\n", "a\n1\n2\nb\n", true),
+        ("a…", "a b", true),
+        ("a", "a b", false),
+        ("a", "b a", false),
+    ] {
+        assert_eq!(matches(expected, said), is_match, "{expected:?} for {said:?}");
     }
-    expected.trim().ends_with('…') || rest.trim().is_empty()
 }
 
 const MARK: &str = "=====";
