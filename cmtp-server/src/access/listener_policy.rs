@@ -6,7 +6,7 @@
 use std::io;
 
 use cmtp_codec::PolicyFiles;
-use cmtp_policy::{Policies, PolicyError};
+use cmtp_policy::{Decision, Policies, PolicyError};
 use cmtp_spec::binding;
 
 use crate::config::{Config, ConsoleSettings};
@@ -56,6 +56,12 @@ impl ListenerPolicy {
             Some(format!("permit (principal, action == Action::\"write\", resource == Fqmn::\"{target}\")\nwhen {{ principal.hasTag(\"{tag}\") }};\n"))
         });
         Self(permits.chain(owner).chain(sessions).collect())
+    }
+
+    /// Returns whether `decision` rests on none of the operator's policies.
+    pub(crate) fn decided_alone(decision: &Decision) -> bool {
+        let own = Self::FILE.strip_suffix(".cedar");
+        decision.policies.iter().all(|id| id.split_once('#').map(|(file, _)| file) == own)
     }
 
     /// Returns the policy that is in the content of a `policy` entry.

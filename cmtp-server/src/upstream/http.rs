@@ -46,6 +46,7 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 pub(crate) use self::metrics::UpstreamMetrics;
+use crate::access::listener_policy::ListenerPolicy;
 use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
@@ -312,9 +313,7 @@ impl HttpService {
                 let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
                 let knows_caller =
                     request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
-                if user.is_some()
-                    && !knows_caller
-                    && self.api().is_some_and(|it| !it.public.is_empty())
+                if !knows_caller && request.user_decision.is_some_and(ListenerPolicy::decided_alone)
                 {
                     mcp::check_ends_session(&line.method, &headers)?;
                 }

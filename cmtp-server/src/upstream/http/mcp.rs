@@ -208,7 +208,7 @@ pub(super) fn check_no_session(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// [MCP-22] Denies a `DELETE` that names no session, because the node's own permit covers it.
+/// [MCP-22] Denies a `DELETE` that names no session. It is for a user who has only the node's own permit.
 pub(super) fn check_ends_session(method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
     if method == Method::DELETE && !headers.contains_key(SESSION) {
         let detail = "DELETE ends an MCP session; send its ID in mcp-session-id";

@@ -28,11 +28,6 @@ fn each_vector_has_its_path_or_never_reaches_the_server() {
             assert!(ada.stopped(vector.call(), 200).text().contains("the tasks of all users"));
             continue;
         }
-        // [MCP-22]
-        if vector.text("method") == "DELETE" {
-            ada.stopped(vector.call(), 405);
-            continue;
-        }
         assert_eq!(ada.send(vector.call()).status(), 200, "{}", vector.call().0);
         let arrived = ada.scene.upstream.take_one();
         let sent = vector.call().0;

@@ -55,6 +55,9 @@ fn its_owner_ends_a_session_without_a_permit() {
     bot.stopped(end(&ada.open_session()), 404);
     bot.stopped(end("s1"), 404);
     bot.stopped(Call::new("DELETE /mcp"), 405);
+    // The operator's permit also covers a request without a session.
+    assert_eq!(ada.send(Call::new("DELETE /mcp")).status(), 200);
+    assert_eq!(ada.scene.upstream.take_one().line, "DELETE /mcp HTTP/1.1");
     assert_eq!(bot.send(end(&bot.open_session())).status(), 200);
     let arrived = bot.scene.upstream.take_one();
     assert_eq!((&*arrived.line, arrived.header(SESSION)), ("DELETE /mcp HTTP/1.1", "s1"));
