@@ -128,9 +128,18 @@ call_cost() {
 
 named_suite console-speed "the console's lists and searches on a million calls"
 console_speed() {
-    tests/install door-speed
+    tests/install system
     cargo build --release --workspace --locked --bins
-    python3 -B tests/bench/console.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx"
+    go build -o "$CARGO_TARGET_DIR/shop" tests/bench/shop/main.go
+    python3 -B tests/bench/console.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/shop"
+}
+
+named_suite segments "the segments that a search, an erasure, a start and retention open in journals of 100 to 10,000"
+segments() {
+    tests/install python system
+    cargo build --release --workspace --locked --bins
+    python3 -B tests/bench/segments.py "$CARGO_TARGET_DIR/release" \
+        "$CMTP_VENV"/lib/python*/site-packages/libfaketime/vendor/libfaketime/src/libfaketimeMT.so.1
 }
 
 named_suite screenshot "renews docs/images/console.png"

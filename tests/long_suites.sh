@@ -37,11 +37,11 @@ https_released() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --ignored
 }
 
-long_suite nats-released "the cmtp of the last release without NATS APIs calls one, and verifies and audits its proofs"
+long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, and destroys a filter by an erasure"
 nats_released() {
     tests/install python released-console
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: --ignored
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: api::https::console::filters:: --ignored
 }
 
 long_suite https-proxies "clients and a node with Squid as the only way out, and a node behind nginx, Caddy, HAProxy and Varnish; as root"

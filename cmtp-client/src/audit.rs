@@ -23,6 +23,7 @@ mod subjects;
 #[doc(hidden)]
 pub mod summary;
 mod text;
+mod workers;
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
-use cmtp_codec::audit::{Auditor, Check, Finding, Summary, Unchecked, What};
+use cmtp_codec::audit::{Auditor, Check, Finding, Lookahead, Summary, Unchecked, What};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::log::{
     Checkpoint, Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle,
@@ -55,6 +56,7 @@ pub use crate::audit::log::inclusion_proof;
 use crate::audit::order::WriteChecker;
 pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows, search_rows};
 pub use crate::audit::text::{RecordSearch, record_links};
+use crate::audit::workers::{Batch, Workers};
 use crate::home::Home;
 
 /// Options for an [`Audit`].
@@ -270,7 +272,8 @@ impl Audit {
 
     /// Like [`Audit::step`], and passes each commit to `check` after the audit's own checks.
     ///
-    /// `check` sees the bytes that were verified, even if the files change meanwhile.
+    /// `check` sees the bytes that were verified, even if the files change meanwhile. A key list that it
+    /// sets may not apply to messages that have already begun.
     ///
     /// # Errors
     /// [`AuditError`] if a file can't be read.
@@ -279,11 +282,7 @@ impl Audit {
         mut check: impl FnMut(&Commit, &mut Auditor),
     ) -> Result<bool, AuditError> {
         while !self.is_finished {
-            let next = match &mut self.journal {
-                Some(journal) => journal.read()?,
-                None => self.next_bundle()?,
-            };
-            match next {
+            match self.check_in_parallel(&mut check)? {
                 Next::Commit(commit) if self.log_only => {
                     let entries: Vec<_> =
                         commit.pieces.iter().map(|piece| piece.entry.to_bytes()).collect();
@@ -356,6 +355,42 @@ impl Audit {
             check_age(&mut self.auditor, now, max_age);
         }
         Ok(self.auditor.finish(now))
+    }
+
+    /// Checks commits for as long as the keys stay the same. Returns what follows them, unchecked.
+    fn check_in_parallel(
+        &mut self,
+        check: &mut impl FnMut(&Commit, &mut Auditor),
+    ) -> Result<Next, AuditError> {
+        let mut workers = Workers::default();
+        let next = loop {
+            match self.journal.as_mut().map(Journal::read) {
+                Some(Ok(Next::Commit(commit)))
+                    if !self.log_only && !Lookahead::ends_at(&commit) =>
+                {
+                    if let Some(batch) = workers.push(*commit, &self.auditor) {
+                        self.check_batch(batch, check)?;
+                    }
+                }
+                next => break next.unwrap_or_else(|| self.next_bundle()),
+            }
+        };
+        for batch in workers.finish(&self.auditor) {
+            self.check_batch(batch, check)?;
+        }
+        next
+    }
+
+    fn check_batch(
+        &mut self,
+        batch: Batch,
+        check: &mut impl FnMut(&Commit, &mut Auditor),
+    ) -> Result<(), AuditError> {
+        for commit in &*batch.join(&mut self.auditor) {
+            self.commit(commit)?;
+            check(commit, &mut self.auditor);
+        }
+        Ok(())
     }
 
     /// Reads the next bundle of entries, when auditing a log without its journal.

@@ -8,6 +8,7 @@
 //!
 //! Start with [`Auditor`].
 
+mod ahead;
 mod changes;
 mod commits;
 mod entries;
@@ -26,6 +27,8 @@ use std::sync::Arc;
 
 use cmtp_spec::KeyUse;
 
+#[doc(hidden)]
+pub use crate::audit::ahead::{Lookahead, VerifiedAhead};
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::messages::Messages;
@@ -86,6 +89,9 @@ pub struct Auditor {
     peer_keys: PeerKeys,
     receipts: CallerReceipts,
     statements: Arc<KnownStatements>,
+    ahead: VerifiedAhead,
+    /// Counts the changes of the keys and the log, each of which outdates a [`Lookahead`].
+    generation: u64,
     summary: Summary,
     findings: Vec<Finding>,
     unchecked: Vec<Unchecked>,
@@ -118,6 +124,8 @@ impl Auditor {
             peer_keys: PeerKeys::default(),
             receipts: CallerReceipts::default(),
             statements: Arc::default(),
+            ahead: VerifiedAhead::default(),
+            generation: 0,
             summary: Summary::default(),
             findings: Vec::new(),
             unchecked: Vec::new(),
@@ -158,6 +166,7 @@ impl Auditor {
                 );
             }
             self.keys = Some(Arc::new(keys));
+            self.discard_verified();
         } else {
             self.find(Finding::of_log(What::BadKeyList));
         }

@@ -125,9 +125,11 @@ pub use crate::{
     node::archive::ArchiveState,
     node::backup::{BackedUp, BackupError},
     node::erase_closed::erase_closed,
+    node::repair::{RepairError, repair_journal},
     storage::index::{IndexCheck, check_index},
     storage::journal::{
-        JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal, is_in_use,
+        JournalCheck, JournalEntry, JournalFault, JournalFaultKind, REPAIR_ADVICE, check_journal,
+        is_in_use,
     },
     storage::log::marked_proof,
     telemetry::Spans,

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+mod disk;
 pub(crate) mod epoch;
 pub(crate) mod erase_closed;
 mod error;
@@ -15,6 +16,7 @@ pub(crate) mod own_thread;
 mod peers;
 pub(crate) mod recovery;
 mod reload;
+pub(crate) mod repair;
 pub(crate) mod repeat;
 pub(crate) mod replica;
 mod timestamps;
@@ -169,7 +171,8 @@ impl Node {
 
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
     /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`],
-    /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. Never returns.
+    /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. It also warns of
+    /// damage and of low disk space. Never returns.
     pub async fn keep(&self) {
         #[inline(never)]
         fn boxed(this: &Node) -> BoxFuture<'_, ()> {
@@ -187,7 +190,8 @@ impl Node {
             self.keep_outcomes(),
             self.keep_timestamps(),
             self.keep_archive(),
-            self.keep_retention()
+            self.keep_retention(),
+            self.keep_disk()
         );
     }
 

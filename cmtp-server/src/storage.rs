@@ -5,7 +5,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod cluster;
-mod files;
+pub(crate) mod files;
 pub(crate) mod index;
 pub(crate) mod journal;
 pub(crate) mod ledger;

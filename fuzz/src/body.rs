@@ -1,9 +1,12 @@
 //! Bodies as text, and the search for text in them.
 
+use std::collections::HashSet;
+
+use cmtp_client::audit::search::Filter;
 use cmtp_codec::http::grpc;
 use cmtp_codec::{Field, Layer, Link, PublicKey, Salt};
-use cmtp_spec::{Status, Step};
-use cmtp_view::{BodyFormat, BodyText, Conversation, DuplexMessage, SearchGap, TextSearch};
+use cmtp_spec::{FieldIndex, Status, Step};
+use cmtp_view::{BodyFormat, BodyText, Conversation, DuplexMessage, SearchGap, Terms, TextSearch};
 
 /// Reads a byte of flags, the size of a piece, three lines and a body. The lines are the content type, the
 /// coding and the text to find.
@@ -13,6 +16,8 @@ use cmtp_view::{BodyFormat, BodyText, Conversation, DuplexMessage, SearchGap, Te
 /// - The WebSocket or gRPC messages do not depend on how the body is split into layers.
 /// - Neither does the result of a search, unless a frame is invalid.
 /// - A search finds the text if any reading of the body has it, or any message.
+/// - `[LOK-20]` A Bloom filter has each term of an ASCII text that is found, and knows the gap of any other.
+///   Whatever the text, a search has the same result with the filter as without it.
 pub fn body(data: &[u8]) {
     let Some((&[flags, size], rest)) = data.split_first_chunk::<2>() else { return };
     let parts = Vec::from_iter(rest.splitn(4, |byte| *byte == b'\n'));
@@ -47,6 +52,14 @@ pub fn body(data: &[u8]) {
     }
     if flags & WEBSOCKET == 0 {
         assert_eq!(search(flags, text, &call.in_head(bytes)), outcome);
+        let mut filter = Filter::default();
+        filter.text = Some(String::from_utf8_lossy(text).into_owned());
+        filter.ignore_case = flags & IGNORE_CASE != 0;
+        crate::bloom::check(&filter, &call.in_head(bytes));
+    }
+
+    if text.is_ascii() {
+        check_terms(text, &pieces, &split_outcome);
     }
 
     let has_text = |reading: &[u8]| reading.windows(text.len()).any(|it| it == text);
@@ -89,13 +102,18 @@ impl Call {
             }
             Some(layer)
         };
+        let origin = layer(Step::ORIGIN)
+            .with_public(Field::bytes(FieldIndex::MESSAGE_ID, MESSAGE_ID))
+            .with_public(Field::key(FieldIndex::AUDIENCE, PublicKey([0; 32])))
+            .with_public(Field::bytes(FieldIndex::TARGET, "0xS:shop"))
+            .with_public(Field::number(FieldIndex::NOT_AFTER, 1));
         let head = if flags & WEBSOCKET != 0 {
-            vec![layer(Step::ORIGIN), layer(Step::SERVE).with_status(Status::SWITCHING_PROTOCOLS)]
+            vec![origin, layer(Step::SERVE).with_status(Status::SWITCHING_PROTOCOLS)]
         } else if flags & RESPONSE != 0 {
             let serve = layer(Step::SERVE).with_status(Status::OK);
-            vec![with_headers(layer(Step::ORIGIN))?, with_headers(serve)?]
+            vec![with_headers(origin)?, with_headers(serve)?]
         } else {
-            vec![with_headers(layer(Step::ORIGIN))?]
+            vec![with_headers(origin)?]
         };
         Some(Self { head, step: if flags & RESPONSE != 0 { Step::SEGMENT } else { Step::INPUT } })
     }
@@ -124,6 +142,17 @@ fn check_bounds(body: &BodyText) {
     assert!(!body.any_reading(|reading| reading.len() > length * GROWTH_MAX * GROWTH_MAX));
     let gap = body.gap().map(ToString::to_string).unwrap_or_default();
     assert!(!gap.contains(char::is_control), "{gap:?}");
+}
+
+fn check_terms(text: &[u8], links: &[Link], outcome: &Outcome) {
+    let terms = Terms::default();
+    let mut search = TextSearch::collecting(terms.clone());
+    assert!(!links.iter().any(|link| search.push(link)) && !search.end());
+    let Some(terms) = terms.take().map(HashSet::<u64>::from_iter) else { return };
+    match outcome {
+        Outcome::Found => assert!(Terms::of(text).all(|term| terms.contains(&term))),
+        Outcome::Absent(gap) => assert_eq!(gap.as_ref(), search.gap()),
+    }
 }
 
 /// Returns the messages of a WebSocket or of gRPC input, without the numbers of their layers.
@@ -169,4 +198,6 @@ const COMPRESSED_FILES: [&[u8]; 2] = [b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd"];
 const GROWTH_MAX: usize = 3;
 /// A longer body may be searched in slices. Their ends depend on the pieces, and so does the guess of a charset.
 const SEARCHED_MAX: usize = 256 << 10;
+/// A UUID of version 7.
+const MESSAGE_ID: &[u8] = &[1, 1, 1, 1, 1, 1, 0x71, 1, 0x81, 1, 1, 1, 1, 1, 1, 1];
 const SALT: Salt = Salt([0; 16]);

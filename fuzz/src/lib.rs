@@ -12,6 +12,7 @@
 mod answer;
 mod api;
 mod audit;
+mod bloom;
 mod body;
 mod chain;
 mod claim;

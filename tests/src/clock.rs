@@ -42,12 +42,14 @@ impl Clock {
     }
 
     /// Returns the environment variables that make a process use this clock.
-    pub fn variables(&self) -> [String; 4] {
+    pub fn variables(&self) -> [String; 5] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
             format!("FAKETIME_TIMESTAMP_FILE={}", self.folder.path().join("time").display()),
             "FAKETIME_NO_CACHE=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
+            // A real change of the clock leaves the times of existing files alone.
+            "NO_FAKE_STAT=1".to_owned(),
         ]
     }
 

@@ -339,9 +339,12 @@ async fn message_ids_name_the_current_log() {
     let context = server.context().await;
     let mut stream = stream_of(&node, &context).await;
     published(&stream, &node).await;
-    let logs = std::fs::read_dir(data.join("log")).unwrap();
-    let logs = logs.map(|it| it.unwrap().file_name().to_str().unwrap().parse::<u32>().unwrap());
-    let origin = cmtp_codec::log::log_origin(&node.did.parse().unwrap(), logs.max().unwrap());
+    let newest = cmtp_tests::witness::until("the new log has its directory", || {
+        let logs = std::fs::read_dir(data.join("log")).unwrap();
+        let logs = logs.map(|it| it.unwrap().file_name().to_str().unwrap().parse::<u32>().unwrap());
+        logs.max().filter(|number| *number > 0)
+    });
+    let origin = cmtp_codec::log::log_origin(&node.did.parse().unwrap(), newest);
     let message = stream.get_raw_message(1).await.unwrap();
     let id = message.headers.get("Nats-Msg-Id").unwrap().as_str();
     assert_eq!(id, format!("{origin}@0"));

@@ -83,6 +83,23 @@ fn tear(data: &Path, node: &PublicKey) {
     file.write_all_at(&COMMIT_MAGIC, end).unwrap();
 }
 
+#[test]
+fn a_restore_without_room_does_not_blame_the_backup() {
+    let volume = Volume::new(24);
+    let mut node = Node::start_in(volume.path(), CONFIG, &[]);
+    node.stop();
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    node.cmtpd(&["backup", backup]).succeeded();
+    let spare = volume.path().join("spare");
+    fs::write(&spare, [1; 16 << 10]).unwrap();
+    let _ballast = volume.fill();
+    fs::remove_file(spare).unwrap();
+    let output = node.cmtpd(&["restore", backup]);
+    assert!(!output.status.success() && output.err().contains("has no room"), "{output:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_rejects_requests_until_space_is_freed() {
     // [JRN-4]

@@ -22,6 +22,7 @@ interval-ms = 50"
     ));
     let key = Wire::connect(&node).await.log_key();
     let audit = Audit { url: format!("http://127.0.0.1:{port}/log/0"), key };
+    node.checkpoint();
     let home = Home::new();
     // The duration outlasts the audit. The process is killed on drop.
     let load = home.bench(&node, ["--seconds", "600", "--in-flight", "256", "--verify", "64"]);

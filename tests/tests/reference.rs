@@ -128,7 +128,9 @@ async fn metrics() {
     let witness = Witness::start(&site.logs());
     let route = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"\nvalues = [\"/a\"]";
     let config = site.config(&[&witness]);
-    let config = format!("bus = \"{}\"\n{config}\n[audit]\nstream = true\n{route}\n", server.url);
+    let console = format!("console = \"127.0.0.1:{}\"", reserve_port());
+    let config =
+        format!("bus = \"{}\"\n{console}\n{config}\n[audit]\nstream = true\n{route}\n", server.url);
     let config = format!("{config}[timestamp]\nurl = \"http://127.0.0.1:{}\"\n", reserve_port());
     let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
     run("cmtpd", &["peer", "add", "bank", &peer, "--data", site.data().to_str().unwrap()]);
@@ -160,7 +162,7 @@ async fn metrics() {
     });
     let page = format!(
         "# Metrics\n\nA node serves these at `/metrics`. Those for upstreams, values, the archive, NATS, the audit stream, \
-         witnesses and peers\nappear only if the feature is configured. See \
+         the console,\nwitnesses and peers appear only if the feature is configured. See \
          [Monitoring](../operations/monitoring.md), and the [metrics of a cluster](health.md#clusters).\n\n{}",
         table(["Name", "Type", "Labels", "Meaning"], BTreeSet::from_iter(rows))
     );

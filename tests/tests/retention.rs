@@ -1,7 +1,9 @@
 //! Message expiry on a node whose clock the test controls. `cmtp-spec/spec/17-journal.md`, section
 //! Retention.
 
+mod catalog;
 mod clock;
+mod damage;
 mod faults;
 mod followers;
 mod groups;

@@ -55,6 +55,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
         "cmtp-client/shared/pki",
         "cmtp-client/shared/policy",
         "cmtp-client/shared/bus",
+        "cmtp-client/shared/journal",
         "cmtp-client/shared/view",
         "cmtp-client/shared/contract",
         "cmtp-server",

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use cmtp_client::audit::{Audit, AuditOptions};
-use cmtp_codec::audit::{Finding, What};
+use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::{
     ALIGN, Commit, EncryptionKeys, HEADER, Hidden, Record, framed, read_links,
 };
@@ -86,6 +86,39 @@ fn audit_locates_every_change() {
         away.iter().for_each(|path| fs::rename(path.with_extension("away"), path).expect("moved"));
         before.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("written"));
     }
+}
+
+#[test]
+fn verifying_ahead_changes_no_result() {
+    // [AUD-2] [AUD-5]
+    let folder = tempfile::tempdir_in(memory()).expect("a temporary directory");
+    let plan = Plan { entries: 200, file_entries: 1_000, commit_entries: 7, is_archive: true };
+    let archive = Archive::make(folder.path(), plan);
+    // Each batch is verified as it is in `ahead`, and then audited as it is in `commits`.
+    let audit = |commits: &[Commit], ahead: &[Commit], batch: usize| {
+        let mut auditor = Auditor::new(archive.node).trusted();
+        for (number, commit) in commits.iter().enumerate() {
+            if let Some(rest) = ahead.get(number..).filter(|_| number % batch == 0) {
+                let verified = auditor.lookahead().verify(&rest[..batch.min(rest.len())]);
+                auditor.accept_verified(verified);
+            }
+            auditor.commit(commit);
+        }
+        auditor.finish(u64::MAX)
+    };
+    let intact = Taken::read(&archive, 0).commits;
+    let sound = audit(&intact, &[], 1);
+    assert_eq!(sound.1, []);
+    let (mut random, mut skipped) = (Random(0x5eed_a4ea), 0);
+    for round in 0..120 {
+        let mut taken = Taken { first: 0, commits: intact.clone() };
+        let expected = change(&mut taken, &mut random, round);
+        let (changed, batch) = (taken.commits, 1 + random.below(12));
+        let alone = audit(&changed, &[], 1);
+        assert_eq!(audit(&changed, &changed, batch), alone, "{round}: {expected:?}");
+        skipped += usize::from(alone != sound && audit(&changed, &intact, batch) == sound);
+    }
+    assert!(skipped > 0, "the auditor repeats all the work that was done ahead");
 }
 
 #[test]

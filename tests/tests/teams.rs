@@ -214,7 +214,7 @@ fn an_invitation_works_once_and_its_name_can_be_erased() {
         audit(winner, &node, &["grep", "--member", "lovelace"])
             .contains("lovelace     0xSW:0x001:title")
     );
-    assert_eq!(audit(winner, &node, &["grep", "--text", &valid[12..]]).len(), 0);
+    assert_eq!(audit(winner, &node, &["grep", &format!("--text={}", &valid[12..])]).len(), 0);
 
     // Cancelling an invitation that was just used must not look like a success.
     let used = valid.parse::<cmtp_codec::team::Invitation>().unwrap().public().to_string();

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use cmtp_tests::load::Caller;
 use cmtp_tests::{Home, Node, OutputExt, python};
 
 /// Runs a command on a terminal of its own, and prints what it wrote there.
@@ -151,4 +152,23 @@ fn untrusted_control_characters_do_not_reach_the_terminal() {
     ] {
         assert!(shown(line).contains("\\u009b2J"), "{line}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_erasure_shows_its_progress_on_a_terminal_only() {
+    let mut node = Node::start("");
+    let caller = Caller::new(&node);
+    let mut connection = caller.connect().await;
+    for _ in 0..260 {
+        let request = caller.write(&connection, "0xSW:disk:color", "blue");
+        assert!(caller.insist(&mut connection, &request).await.is_success());
+    }
+    node.stop();
+    let erase = ["erase", "--forget", "--user", "api_key/ada", "--dry-run"];
+    assert!(!node.cmtpd(&erase).succeeded().err().contains("reading entry"));
+    let mut on_a_terminal = python();
+    on_a_terminal.args(["-c", ON_A_TERMINAL]).arg(cmtp_tests::binary("cmtpd")).args(erase);
+    on_a_terminal.arg("--data").arg(node.data()).env("TERM", "xterm");
+    let said = on_a_terminal.output().unwrap().succeeded().out();
+    assert!(said.contains("reading entry 255") && said.contains("to erase: 0"), "{said}");
 }

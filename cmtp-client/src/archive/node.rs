@@ -200,7 +200,10 @@ impl NodeArchive {
         }
         let keys = keys.flatten().map(|keys| keys.bytes);
         let commits = part.decode(&self.did, &records.bytes, keys.as_deref());
-        commits.map(Some).ok_or_else(|| self.records.damaged(&name, "the part is damaged"))
+        commits.map(Some).ok_or_else(|| match part.decode(&self.did, &records.bytes, None) {
+            Some(_) => self.keys.damaged(&part.name(Shelf::Keys), "the part's keys are damaged"),
+            None => self.records.damaged(&name, "the part is damaged"),
+        })
     }
 
     /// Lists up to `max` of the parts that have a head, and that end after entry `index`.

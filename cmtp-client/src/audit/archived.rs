@@ -42,21 +42,22 @@ impl ArchivedCommits {
         if self.archive().revoked().is_some_and(|node| next >= node.size()) {
             return Ok(Next::End);
         }
-        let broken =
-            |what| Ok(Next::Broken { index: next, what: What::Files(what), entries: Vec::new() });
+        let broken = |what| Ok(Next::Broken { index: next, what, entries: Vec::new() });
         if self.current.is_none() {
             if self.is_overtaken(next)? {
                 return Ok(Next::End);
             }
             self.current = match self.parts.read_from(next) {
-                Err(ArchiveError::Damaged { .. }) => return broken(DAMAGED),
+                Err(error @ ArchiveError::Damaged { .. }) => {
+                    return broken(What::Part(error.to_string()));
+                }
                 Ok(commits) if commits.is_empty() => return Ok(Next::End),
                 commits => Some(commits?.into()),
             };
         }
         match self.current.as_mut().and_then(VecDeque::pop_front) {
             Some(commit) if commit.first == next => Ok(Next::Commit(Box::new(commit))),
-            Some(_) => broken("two parts disagree about their commits"),
+            Some(_) => broken(What::Files("two parts disagree about their commits")),
             None => {
                 self.current = None;
                 Ok(Next::FileEnd)
@@ -183,7 +184,6 @@ fn unless_damaged<T>(read: Result<Option<T>, ArchiveError>) -> Result<Option<T>,
     }
 }
 
-const DAMAGED: &str = "the part with this entry, or its keys, is missing or damaged";
 const ROUNDS: u8 = 5;
 /// [ARC-7] The time that an entry or an erasure may take to reach the archive, in microseconds.
 const UPLOAD_TIME: u64 = 15 * 60 * SECOND;

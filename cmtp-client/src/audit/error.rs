@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::log::CheckpointError;
+use cmtp_journal::ReadError;
 use cmtp_policy::PolicyError;
 
 use crate::archive::ArchiveError;
@@ -122,4 +123,11 @@ pub enum AuditError {
         /// The node that the data belongs to.
         found: PublicKey,
     },
+}
+
+#[doc(hidden)]
+impl From<ReadError> for AuditError {
+    fn from(ReadError { path, source }: ReadError) -> Self {
+        Self::Io { path, source }
+    }
 }

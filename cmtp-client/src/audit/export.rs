@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use cmtp_codec::journal::{Commit, header};
 use cmtp_codec::log::Tile;
 use cmtp_codec::{KeyList, PublicKey};
+use cmtp_journal::files::{self, ENTRIES, RECORDS};
 use cmtp_spec::EntryType;
 
 use crate::audit::error::AuditError;
-use crate::audit::journal::{ENTRIES, Journal, Next, RECORDS, RecordKeys};
+use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::{CHECKPOINT, LOG, LogReader};
 use crate::audit::{JOURNAL, KEY_LIST};
 
@@ -196,7 +197,7 @@ struct JournalWriter {
 
 impl JournalWriter {
     fn create(folder: &Path, node: &PublicKey, first: u64) -> Result<Self, AuditError> {
-        let path = |extension: &str| folder.join(format!("{first:020}.{extension}"));
+        let path = |extension: &str| files::path(folder, first, extension);
         let mut records = OutputFile::create(&path(RECORDS))?;
         records.write(&header(node, first))?;
         Ok(Self { records, entries: OutputFile::create(&path(ENTRIES))?, record: Vec::new() })

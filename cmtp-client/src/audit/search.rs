@@ -5,6 +5,7 @@
 //! be read far enough is neither a match nor a miss, and [`Request::unsearched`] says why.
 //! [`search`] does both for a whole journal or a fleet, and sums up what it could not search.
 
+mod ahead;
 mod credentials;
 pub mod csv;
 mod erasure;
@@ -14,18 +15,20 @@ mod parameters;
 mod pass;
 mod request;
 mod row;
+mod skip;
 mod target;
 mod unsearched;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use cmtp_codec::journal::Record;
-use cmtp_view::SearchBudget;
+use cmtp_view::{SearchBudget, TextSearch};
 
 pub use crate::audit::search::credentials::{CredentialSearch, UserCredentials};
 pub use crate::audit::search::erasure::ErasureMatch;
 pub use crate::audit::search::filter::{BadFilter, Filter, micros};
 pub use crate::audit::search::hints::Hint;
+pub(super) use crate::audit::search::hints::user_name;
 #[doc(hidden)]
 pub use crate::audit::search::parameters::{BadQuery, Parameters};
 pub use crate::audit::search::pass::{
@@ -35,8 +38,9 @@ pub(super) use crate::audit::search::request::outcome;
 pub use crate::audit::search::request::{Content, Direction, Names, Request};
 pub use crate::audit::search::row::COLUMNS;
 pub use crate::audit::search::target::TargetPattern;
+pub(super) use crate::audit::search::target::compared_targets;
 pub use crate::audit::search::unsearched::{Unsearched, UnsearchedGroup};
-use crate::audit::text::RecordSearch;
+use crate::audit::text::{RecordSearch, Searched};
 
 /// One pass over the records of one journal.
 pub struct Scan<'a> {
@@ -46,6 +50,8 @@ pub struct Scan<'a> {
     text: Option<RecordSearch<'a>>,
     /// The requests in the period that have not ended, by their first entry.
     open: BTreeMap<u64, Request>,
+    /// The results of [`Self::search_ahead`], by a message's first entry.
+    ahead: HashMap<u64, Searched>,
 }
 
 impl<'a> Scan<'a> {
@@ -53,7 +59,14 @@ impl<'a> Scan<'a> {
     pub fn new(filter: &'a Filter, has_keys: bool) -> Self {
         let text = filter.text.as_deref().map(|text| RecordSearch::new(text).only_content());
         let text = if filter.ignore_case { text.map(RecordSearch::ignore_case) } else { text };
-        Self { filter, has_keys, names: Names::default(), text, open: BTreeMap::new() }
+        Self {
+            filter,
+            has_keys,
+            names: Names::default(),
+            text,
+            open: BTreeMap::new(),
+            ahead: HashMap::new(),
+        }
     }
 
     /// Limits the bytes that the search for text decodes, in all messages together.
@@ -61,6 +74,13 @@ impl<'a> Scan<'a> {
     #[must_use]
     pub fn within(self, budget: SearchBudget) -> Self {
         Self { text: self.text.map(|text| text.within(budget)), ..self }
+    }
+
+    /// Compiles the filter's text only if `compiled` is empty, and leaves the result there for the next scan.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reusing(self, compiled: &mut Option<TextSearch>) -> Self {
+        Self { text: self.text.map(|text| text.reusing(compiled)), ..self }
     }
 
     /// Lets the text also match the whole name of a header.
@@ -95,9 +115,17 @@ impl<'a> Scan<'a> {
         } else {
             return None;
         };
-        // Decoding takes most of the time, so it is skipped for other callers.
-        if let Some(text) = self.text.as_mut().filter(|_| !self.filter.excludes_sender(&request)) {
-            request.add_searched(text.search(index, record));
+        if let Some(searched) = self.ahead.get_mut(&record.begin) {
+            if record.entry.ends_message() {
+                request.add_searched(std::mem::take(searched));
+            }
+        } else if let Some(text) = &mut self.text
+            // Decoding takes most of the time, so it is skipped for other callers.
+            && !self.filter.excludes_sender(&request)
+        {
+            let is_decoded = record.begin == index && request.content == Content::Readable;
+            let searched = text.search(index, record, is_decoded.then_some(&request.links));
+            request.add_searched(searched);
         }
         if record.entry.ends_message() {
             return Some(request);

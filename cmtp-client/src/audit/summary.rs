@@ -5,6 +5,8 @@
 //! the records' keys, so an erasure also makes the summary unreadable.
 
 mod archived;
+#[doc(hidden)]
+pub mod bloom;
 mod call;
 mod check;
 mod key;
@@ -67,5 +69,43 @@ impl SummaryBuilder {
     }
 }
 
+/// The entries of one file on a node's disk, counted from the start of their segment. Their keys have 128 kB, and
+/// their rows about 200 kB.
+#[doc(hidden)]
+pub const FILE_ENTRIES: u64 = 2048;
 /// The directory of the summaries, in a node's data directory.
 pub const DIRECTORY: &str = "summaries";
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use cmtp_codec::journal::Hidden;
+    use cmtp_codec::{Digest, Entry};
+    use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
+
+    use super::*;
+
+    #[test]
+    fn rows_do_not_change_when_retention_removes_an_erased_ciphertext() {
+        // [LOK-10]
+        let entry = Entry {
+            entry_type: EntryType::SEGMENT,
+            opcode: Opcode::S,
+            flags: EntryFlags(0),
+            status: Status::OK,
+            layers: 1,
+            time: 1,
+            message_id: [1; 16],
+            seal: Digest([2; 32]),
+        };
+        let rows = |hidden: &Hidden| {
+            let mut builder = SummaryBuilder::new(5);
+            builder.push(5, &Record { entry, begin: 5, hidden: hidden.clone() });
+            builder.push(6, &Record { entry, begin: 0, hidden: hidden.clone() });
+            builder.finish()
+        };
+        let erased = Hidden { content: Bytes::from_static(b"ciphertext"), ..Hidden::EMPTIED };
+        assert_eq!(rows(&erased), rows(&Hidden::EMPTIED));
+        assert_eq!((rows(&erased).calls.len(), rows(&erased).continued.len()), (1, 1));
+    }
+}

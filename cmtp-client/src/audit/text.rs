@@ -74,6 +74,19 @@ impl<'a> RecordSearch<'a> {
         Self { budget: Some(budget), ..self }
     }
 
+    /// Returns a second search for the same text, which has read nothing.
+    pub(super) fn again(&self) -> Self {
+        let Self { text, ignores_case, is_in_fields, .. } = *self;
+        let start = self.start.clone();
+        Self { ignores_case, start, is_in_fields, budget: self.budget.clone(), ..Self::new(text) }
+    }
+
+    /// Compiles the text only if `compiled` is empty, and leaves the result there.
+    pub(super) fn reusing(mut self, compiled: &mut Option<TextSearch>) -> Self {
+        self.start = Some(compiled.get_or_insert_with(|| self.compile()).clone());
+        self
+    }
+
     /// Ignores the difference between upper and lower case.
     #[must_use]
     pub fn ignore_case(self) -> Self {
@@ -83,7 +96,7 @@ impl<'a> RecordSearch<'a> {
     /// Searches the next record of a message, which is at `index`. Returns whether the text ends in it.
     /// Text that needs decoding may be reported with a later record.
     pub fn push(&mut self, index: u64, record: &Record) -> bool {
-        self.search(index, record).is_found
+        self.search(index, record, None).is_found
     }
 
     /// Ends the search. Returns the number of messages that may have the text, although no record of
@@ -97,7 +110,13 @@ impl<'a> RecordSearch<'a> {
         count
     }
 
-    pub(super) fn search(&mut self, index: u64, record: &Record) -> Searched {
+    /// `decoded` are the layers of the record, if the caller has them.
+    pub(super) fn search(
+        &mut self,
+        index: u64,
+        record: &Record,
+        decoded: Option<&[Link]>,
+    ) -> Searched {
         if !record.entry.is_of_message() || self.text.is_empty() {
             return Searched::default();
         }
@@ -107,10 +126,11 @@ impl<'a> RecordSearch<'a> {
             is_unreadable: false,
             is_in_user: false,
         });
-        let links = readable_links(index, record);
+        let own = if decoded.is_none() { readable_links(index, record) } else { None };
+        let links = decoded.or(own.as_deref());
         message.is_unreadable |= links.is_none();
         let mut is_found = false;
-        for link in links.iter().flatten() {
+        for link in links.into_iter().flatten() {
             is_found |= (self.is_in_fields)(&message.search, link) | message.search.push(link);
             message.is_in_user |= message.search.is_in_user(link);
         }
@@ -135,18 +155,23 @@ impl<'a> RecordSearch<'a> {
     }
 
     fn start(&mut self) -> TextSearch {
-        let text = self.text;
-        let start = self.start.get_or_insert_with(|| {
-            // `spellings` would also drop a line end.
-            let others = if text.ends_with(['\r', '\n']) { Vec::new() } else { spellings(text) };
-            let others = others.iter().map(|it| it.as_str()).filter(|it| *it != text);
-            let search = TextSearch::any_of([text].into_iter().chain(others));
-            if self.ignores_case { search.ignore_case() } else { search }
-        });
+        let start = match &self.start {
+            Some(start) => start.clone(),
+            None => self.start.insert(self.compile()).clone(),
+        };
         match self.budget.clone() {
-            Some(budget) => start.clone().within(budget),
-            None => start.clone(),
+            Some(budget) => start.within(budget),
+            None => start,
         }
+    }
+
+    fn compile(&self) -> TextSearch {
+        let text = self.text;
+        // `spellings` would also drop a line end.
+        let others = if text.ends_with(['\r', '\n']) { Vec::new() } else { spellings(text) };
+        let others = others.iter().map(|it| it.as_str()).filter(|it| *it != text);
+        let search = TextSearch::any_of([text].into_iter().chain(others));
+        if self.ignores_case { search.ignore_case() } else { search }
     }
 
     fn take(&mut self, begin: u64) -> Option<OpenMessage> {

@@ -6,7 +6,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse};
 
 use crate::audit::finding::{Finding, What};
 use crate::audit::messages::{LoggedRecord, SealContext};
-use crate::audit::{Auditor, Check, changes};
+use crate::audit::{Auditor, Check, Lookahead, changes};
 use crate::hash::Digest;
 use crate::journal::{Commit, EncryptionKeys, Record, noted_list, receipt};
 use crate::key::PublicKey;
@@ -21,6 +21,9 @@ impl Auditor {
                 self.next,
                 What::Files("a commit does not follow the previous one"),
             ));
+        }
+        if Lookahead::ends_at(commit) {
+            self.discard_verified();
         }
         let first = self.next;
         for record in &commit.pieces {
@@ -64,6 +67,10 @@ impl Auditor {
         for (offset, (record, is_mismatch)) in commit.pieces.iter().zip(mismatches).enumerate() {
             let index = first + offset as u64;
             if record.entry.is_of_message() {
+                if !is_intact {
+                    // The statements of peers may have evicted it.
+                    self.statements.add(self.sealer, commit.signature, &statement);
+                }
                 let receipt = receipt(&statement, commit.signature, &tree, offset, &record.entry);
                 let changes = changes::preceding(commit, offset);
                 self.check_message(&LoggedRecord { index, record, receipt, is_mismatch, changes });
@@ -100,9 +107,14 @@ impl Auditor {
         }
         let mut failed = What::ForeignKey;
         for &key in &candidates {
+            if key == self.sealer && self.ahead.is_signed(first) {
+                return None;
+            }
             match statement.verify(&key, &commit.signature) {
+                Ok(()) if key == self.sealer => return None,
                 Ok(()) => {
                     self.sealer = key;
+                    self.discard_verified();
                     return None;
                 }
                 Err(error) => failed = What::Statement(error),
@@ -144,7 +156,9 @@ impl Auditor {
             is_trusted: self.is_trusted && self.keys.is_some(),
             reads_records: self.reads_records,
         };
-        let findings = self.messages.push(logged, sealer, &mut self.erased, &mut self.summary);
+        let sound = self.ahead.take_message(logged.index);
+        let findings =
+            self.messages.push(logged, sealer, sound, &mut self.erased, &mut self.summary);
         self.findings.extend(findings);
     }
 

@@ -314,13 +314,16 @@ pub enum What {
     /// spans.
     #[error("the last entry {0}")]
     Stale(String),
+    /// A part of an archive in S3 cannot be read. The text names the object.
+    #[error("journal files: the part with this entry, or its keys, is missing or damaged: {0}")]
+    Part(String),
 }
 
 impl What {
     /// Returns a stable, machine-readable name.
     pub const fn kind(&self) -> &'static str {
         match self {
-            Self::Files(_) => "files",
+            Self::Files(_) | Self::Part(_) => "files",
             Self::NoEntry => "no-entry",
             Self::TimeWentBack => "time-went-back",
             Self::OtherTime => "other-time",

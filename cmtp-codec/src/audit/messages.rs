@@ -41,6 +41,16 @@ struct OpenMessage {
     cores_erased: bool,
     /// `None` once verification has stopped, because keys are missing or a check failed.
     check: Option<MessageCheck>,
+    /// The result of `check`, if that has run ahead.
+    sound: Option<SoundMessage>,
+}
+
+/// What the summary counts of a message without findings.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SoundMessage {
+    grades: Grades,
+    signer: Option<OtherSigner>,
+    is_signed_by_forwarder: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -99,24 +109,26 @@ pub(crate) struct LoggedRecord<'a> {
 }
 
 impl Messages {
+    /// Checks the next record. `sound` is the result of [`Self::push_ahead`] for the message that begins with it.
     pub(crate) fn push(
         &mut self,
         logged: &LoggedRecord<'_>,
         context: SealContext<'_>,
+        sound: Option<SoundMessage>,
         erased: &mut Erased,
         summary: &mut Summary,
     ) -> Vec<Finding> {
         let (index, entry, begin) = (logged.index, &logged.record.entry, logged.record.begin);
         let mut open = match self.open.remove(&begin) {
             Some(open) => open,
-            None if begin == index => OpenMessage::new(entry, context),
+            None if begin == index => OpenMessage::new(entry, context, sound),
             None if logged.is_mismatch => return Vec::new(),
             None => return vec![Finding::at(index, What::NoBeginning)],
         };
         open.time = entry.time;
         let mut findings = open.check_entry(logged);
         if logged.is_mismatch || !findings.is_empty() {
-            open.check = None;
+            (open.check, open.sound) = (None, None);
         } else if context.reads_records {
             let was_counted = open.skew().is_some();
             findings.extend(open.read(logged, context));
@@ -132,6 +144,26 @@ impl Messages {
         let ended = open.end(logged, context, erased, summary);
         findings.extend(ended);
         findings
+    }
+
+    /// Like [`Self::push`], but only returns the message that the record ends, if there is nothing to report about it.
+    pub(crate) fn push_ahead(
+        &mut self,
+        logged: &LoggedRecord<'_>,
+        context: SealContext<'_>,
+    ) -> Option<SoundMessage> {
+        let (entry, begin) = (&logged.record.entry, logged.record.begin);
+        let new = || (begin == logged.index).then(|| OpenMessage::new(entry, context, None));
+        let mut open = self.open.remove(&begin).or_else(new)?;
+        let is_sound = open.check_entry(logged).is_empty() && open.read(logged, context).is_none();
+        if !is_sound || open.skew().is_some() {
+            return None;
+        }
+        if !entry.ends_message() {
+            self.open.insert(begin, open);
+            return None;
+        }
+        open.check?.seal(logged, context).ok()
     }
 
     /// Returns a finding for each intent that is overdue at log time `time`.
@@ -151,7 +183,7 @@ impl Messages {
 }
 
 impl OpenMessage {
-    fn new(entry: &Entry, context: SealContext<'_>) -> Self {
+    fn new(entry: &Entry, context: SealContext<'_>, sound: Option<SoundMessage>) -> Self {
         let root = context.keys.map(|_| context.root);
         let verifier = || {
             Verifier::new(root, context.keys.cloned())
@@ -172,7 +204,8 @@ impl OpenMessage {
             time: entry.time,
             content_erased: false,
             cores_erased: false,
-            check: context.reads_records.then(check),
+            check: (context.reads_records && sound.is_none()).then(check),
+            sound,
         }
     }
 
@@ -227,27 +260,27 @@ impl OpenMessage {
         }
         summary.redacted += u64::from(self.content_erased && !self.cores_erased);
         summary.forgotten += u64::from(self.cores_erased);
-        let Some(check) = self.check else {
+        let checked = self.check.map(|check| check.seal(logged, context));
+        let Some(result) = checked.or(self.sound.map(Ok)) else {
             let is_unread = self.cores_erased || !context.reads_records;
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        let MessageCheck { signer, is_signed_by_forwarder, .. } = check;
-        match check.seal(logged, context) {
-            Ok(grades) => {
-                summary.messages += 1;
-                match signer {
-                    Some(OtherSigner::Door) => summary.signed_by_door += 1,
-                    Some(OtherSigner::Node) => summary.recorded_by_node += 1,
-                    Some(OtherSigner::Erased) => summary.signer_erased += 1,
-                    None => {}
-                }
-                summary.signed_by_forwarder += u64::from(is_signed_by_forwarder);
-                summary.grades.add(grades);
-                None
-            }
-            Err(finding) => Some(finding),
+        result.map(|sound| sound.count(summary)).err()
+    }
+}
+
+impl SoundMessage {
+    fn count(self, summary: &mut Summary) {
+        summary.messages += 1;
+        match self.signer {
+            Some(OtherSigner::Door) => summary.signed_by_door += 1,
+            Some(OtherSigner::Node) => summary.recorded_by_node += 1,
+            Some(OtherSigner::Erased) => summary.signer_erased += 1,
+            None => {}
         }
+        summary.signed_by_forwarder += u64::from(self.is_signed_by_forwarder);
+        summary.grades.add(self.grades);
     }
 }
 
@@ -325,8 +358,13 @@ impl MessageCheck {
         }
     }
 
-    fn seal(self, logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Result<Grades, Finding> {
+    fn seal(
+        self,
+        logged: &LoggedRecord<'_>,
+        context: SealContext<'_>,
+    ) -> Result<SoundMessage, Finding> {
         let index = logged.index;
+        let Self { grades, signer, is_signed_by_forwarder, .. } = self;
         let judgement = self
             .verifier
             .seal(seal(logged, context))
@@ -342,7 +380,7 @@ impl MessageCheck {
             let what = What::Process(deviation.clone());
             return Err(Finding { index: Some(index), layer, what });
         }
-        Ok(self.grades)
+        Ok(SoundMessage { grades, signer, is_signed_by_forwarder })
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_codec::journal::Commit;
 use cmtp_codec::mesh::PeerList;
+use cmtp_journal::{KeySource, Reader};
 use cmtp_policy::Policies;
 use cmtp_spec::EntryType;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ use crate::config::JOURNAL;
 use crate::node::NodeError;
 use crate::node::epoch::SharedSettings;
 use crate::node_keys::NodeKeys;
-use crate::storage::journal::{JournalWalk, is_in_use};
+use crate::storage::journal::is_in_use;
 
 /// The policies and peers that a cluster's journal records.
 #[non_exhaustive]
@@ -68,8 +68,9 @@ impl AccessSettings {
         let mut has_config = false;
         let mut policy = Some(Bytes::new());
         let mut peers = Some(Bytes::from_static(b"[]"));
-        let take = |commit: &Commit| {
-            for piece in &commit.pieces {
+        let mut reader = Reader::new(journal, keys.public(), KeySource::Segment);
+        while let Some(item) = reader.next_item()? {
+            for piece in &item.into_commit()?.pieces {
                 match piece.entry.entry_type {
                     EntryType::CONFIG => has_config = true,
                     EntryType::POLICY => policy = piece.hidden.content(&piece.entry.seal),
@@ -77,8 +78,7 @@ impl AccessSettings {
                     _ => {}
                 }
             }
-        };
-        JournalWalk::new(journal, &keys.public()).all(take).map_err(io::Error::other)?;
+        }
         // [CLU-25] Only a cluster without a `config` entry takes its settings from files.
         if !has_config {
             return Ok(None);

@@ -37,7 +37,7 @@ use crate::cluster::restore::stopped::Stopped;
 use crate::config::{ApiKeyFile, ArchiveSettings, INDEX, JOURNAL, LOG, PEERS};
 use crate::node::archive::{ArchiveState, ArchivedSecrets};
 use crate::node::backup::files::{chown_tree, copy_dir};
-use crate::node::backup::{copy_data, mark_as_copy};
+use crate::node::backup::{BackedUp, copy_data, mark_as_copy};
 use crate::node::keys::{EMPTY_MARK, RESTORING, rotate};
 use crate::node_keys::{
     NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
@@ -199,6 +199,16 @@ struct Restore<'a> {
     options: &'a RestoreOptions,
 }
 
+/// The first contents of a restored directory.
+struct Copied {
+    /// The tree of the entries.
+    tree: Mark,
+    /// The key that has signed the secrets, if they are from an archive.
+    signer: Option<PublicKey>,
+    /// The damaged files of the backup's journal, one sentence each.
+    damaged: Vec<String>,
+}
+
 impl Restore<'_> {
     /// Fills `staging`, and makes it ready to start.
     fn prepare(self) -> Result<Restored, RestoreError> {
@@ -210,7 +220,7 @@ impl Restore<'_> {
         let own = archive.as_ref().map(|it| it.patient(OUTAGE_MAX).node(root.public()));
         let watched = own.as_ref().filter(|_| !options.is_test);
         let stopped = watched.map(|it| Stopped::watch(it, options.on_wait)).transpose()?;
-        let (copied, signer) = self.copy(own.as_ref())?;
+        let Copied { tree: copied, signer, damaged } = self.copy(own.as_ref())?;
         let mut keys = NodeKeys::load_or_create(staging)?;
         // A backup that has lost its online keys looks like one of the first format.
         newest_checkpoint(&staging.join(LOG), &keys).map_err(RestoreError::ForeignLog)?;
@@ -227,6 +237,12 @@ impl Restore<'_> {
                 config = self.refill(own, &keys, &mut extended)?;
             }
         }
+        let warning = |damage| {
+            format!(
+                "in the backup, {damage}; run `cmtpd journal check --repair` with another backup or the archive's URL"
+            )
+        };
+        extended.warnings.extend(damaged.iter().map(warning));
         extended.erasures.save(staging).map_err(at(staging))?;
         mark_as_copy(staging, extended.tree.size).map_err(at(staging))?;
         let mut earlier = replaced_data(data).map_err(at(data))?;
@@ -289,28 +305,24 @@ impl Restore<'_> {
         })
     }
 
-    /// Copies the backup, or else the secrets in `archive`. Returns the tree of the copied entries, and the key
-    /// that has signed the secrets.
-    fn copy(
-        self,
-        archive: Option<&NodeArchive>,
-    ) -> Result<(Mark, Option<PublicKey>), RestoreError> {
+    /// Copies the backup, or else the secrets in `archive`.
+    fn copy(self, archive: Option<&NodeArchive>) -> Result<Copied, RestoreError> {
         let Self { backup, data, staging, root, .. } = self;
         let Some(backup) = backup else {
             let archive = archive.ok_or_else(|| RestoreError::NoBackup(data.to_owned()))?;
             let secrets = ArchivedSecrets::read(archive).map_err(AuditError::from)?;
             refill::write_secrets(staging, data, archive, &secrets, root)?;
-            return Ok((EMPTY_MARK, secrets.secrets.map(|it| it.signer)));
+            let signer = secrets.secrets.map(|it| it.signer);
+            return Ok(Copied { tree: EMPTY_MARK, signer, damaged: Vec::new() });
         };
-        let tree = match NodeKeys::load(backup) {
-            // The first format has only the root key.
-            Err(NodeKeysError::Lost { .. }) => {
-                copy_dir(backup, staging, &|name| name == INDEX, &mut Vec::new())
-                    .map(|()| EMPTY_MARK)?
-            }
-            loaded => loaded.map(|_| copy_data(backup, staging, 0))??.tree,
-        };
-        Ok((tree, None))
+        // The first format has only the root key.
+        if let Err(error) = NodeKeys::load(backup) {
+            let NodeKeysError::Lost { .. } = error else { return Err(error.into()) };
+            copy_dir(backup, staging, &|name| name == INDEX, &mut Vec::new())?;
+            return Ok(Copied { tree: EMPTY_MARK, signer: None, damaged: Vec::new() });
+        }
+        let BackedUp { tree, damaged, .. } = copy_data(backup, staging, 0)?;
+        Ok(Copied { tree, signer: None, damaged })
     }
 
     /// Returns a warning if a restore without a backup replaces entries after `last_entry`.

@@ -10,6 +10,7 @@ use crate::builtin::evidence::erase::Erased;
 use crate::cluster;
 use crate::erasure::error::{ExecuteError, Failure, Gap};
 use crate::erasure::node::{Order, end_calls};
+use crate::erasure::plan::Plan;
 use crate::erasure::select::{ensure_all_named, open_calls};
 use crate::erasure::subject::Subject;
 use crate::erasure::wait::Outcome;
@@ -28,13 +29,22 @@ pub struct CheckedSelection<'a> {
     /// erasure may be a run of this one.
     pub(super) earlier: Option<u64>,
     pub(super) gap: Option<Gap>,
+    pub(super) plan: Option<Plan<'a>>,
 }
 
 impl<'a> CheckedSelection<'a> {
     /// Selects the messages that the options list.
     pub(super) fn listed(erasure: &'a Erasure<'a>) -> Self {
         let messages = erasure.options.messages.clone();
-        Self { erasure, messages, to_forget: None, streams_of: None, earlier: None, gap: None }
+        Self {
+            erasure,
+            messages,
+            to_forget: None,
+            streams_of: None,
+            earlier: None,
+            gap: None,
+            plan: None,
+        }
     }
 
     /// Returns the messages as the options list them, or else their seals.
@@ -96,7 +106,7 @@ impl<'a> CheckedSelection<'a> {
         let result = runtime.block_on(contracts::forget(erasure.data, erasure.program, persona));
         // Those requests name the person too. Add nothing else: the operator has not confirmed it.
         let confirmed: HashSet<String> = self.messages.iter().cloned().collect();
-        let plan = erasure.read_plan(subject)?;
+        let plan = erasure.read_plan(subject, None)?;
         let added = plan.seals(|target| target.starts_with("0xA:code:forget:"));
         self.messages.extend(added.into_iter().filter(|seal| !confirmed.contains(seal)));
         Ok(result.err().map(Failure::Contracts))
@@ -106,7 +116,7 @@ impl<'a> CheckedSelection<'a> {
     fn end_streams(
         &mut self,
         runtime: &Runtime,
-        subject: &Subject,
+        subject: &'a Subject,
         user: &str,
     ) -> Result<Option<Failure>, ExecuteError> {
         let erasure = self.erasure;
@@ -114,7 +124,7 @@ impl<'a> CheckedSelection<'a> {
         if erasure.is_member {
             cluster::wait_for_catch_up(erasure.data)?;
         }
-        let plan = erasure.read_plan(subject)?;
+        let plan = erasure.read_plan(subject, self.plan.as_ref())?;
         erasure.ensure_one_owner(&plan)?;
         ensure_all_named(&plan)?;
         self.messages = plan.seals(|_| true);

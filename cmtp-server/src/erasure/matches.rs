@@ -1,15 +1,17 @@
 //! The calls that match the filters of `cmtp audit search`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use cmtp_client::audit::search::{
     CredentialSearch, ErasureMatch, Filter, Request, Scan, UserCredentials,
 };
-use cmtp_client::audit::{Journal, Next, RecordKeys};
+use cmtp_client::audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::http::ApiName;
+use cmtp_codec::journal::Commit;
 
+use crate::erasure::Erasure;
 use crate::erasure::error::SelectError;
+use crate::erasure::subject::Subject;
 use crate::erasure::targets::read_form;
 
 /// The result of one search through the journal.
@@ -20,8 +22,8 @@ pub(super) struct Matches {
     /// The number of the node's own records that match, but that no filter asks for.
     pub(super) own_records: usize,
     pub(super) unsearched: Vec<Unsearched>,
-    /// [DOR-38] The credentials of the filter's user.
-    pub(super) credentials: UserCredentials,
+    /// The time from which a later search may differ, if there was a search.
+    pub(super) undecided_since: Option<u64>,
 }
 
 /// A message that is kept, although bytes of it that were not searched may match.
@@ -34,65 +36,58 @@ pub(super) struct Unsearched {
 }
 
 impl Matches {
-    /// Searches the calls to `api`, or else all messages.
+    /// Searches the messages from the time `since` on, if a search selects some or all of those of `subject`.
     pub(super) fn find(
-        filter: &Filter,
-        api: Option<&ApiName>,
-        journal: &Path,
+        subject: &Subject,
+        since: u64,
+        credentials: &UserCredentials,
+        erasure: &Erasure<'_>,
     ) -> Result<Self, SelectError> {
-        Self::search(filter, api, journal, |_| true)
-    }
-
-    fn search(
-        filter: &Filter,
-        api: Option<&ApiName>,
-        journal: &Path,
-        is_wanted: fn(&Request) -> bool,
-    ) -> Result<Self, SelectError> {
-        let open = || Journal::open(journal, RecordKeys::Beside);
         let mut matches = Self::default();
-        if let Some(mut search) = filter.user.as_ref().and_then(|it| CredentialSearch::new(it, api))
-        {
-            // The next pass reports any damage.
-            search.read(0, open()?)?;
-            matches.credentials = search.finish();
-        }
-        let mut journal = open()?;
-        let mut scan = Scan::new(filter, journal.has_keys());
-        loop {
-            let commit = match journal.read()? {
-                Next::Commit(commit) if scan.is_past(commit.time) => break,
-                Next::Commit(commit) => commit,
-                Next::End => break,
-                Next::Broken { index, what, .. } => {
-                    return Err(SelectError::Broken { index, what });
+        let Some((mut filter, api)) = search_of(subject) else { return Ok(matches) };
+        filter.since = filter.since.max(Some(since));
+        // Without filters, the plan finds all but the calls to APIs that check their own credentials.
+        let has_filters = subject.filter().is_some();
+        let mut add = |request: Request| {
+            if has_filters || request.attribution().is_some() {
+                matches.add(&request, &filter, api, credentials);
+            }
+        };
+        let mut journal = open(erasure)?;
+        journal.skip_until(since);
+        let mut scan = Scan::new(&filter, journal.has_keys());
+        let mut last_time = since;
+        'commits: while let commits @ [_, ..] = &read_ahead(&mut journal, &scan)?[..] {
+            scan.search_ahead(commits);
+            for commit in commits {
+                if scan.is_past(commit.time) {
+                    break 'commits;
                 }
-                _ => continue,
-            };
-            for (index, record) in (commit.first..).zip(&commit.pieces) {
-                // Nothing is left of an expired message, as of a forgotten one.
-                if let Some(request) = scan.push(index, record, || false).filter(is_wanted) {
-                    matches.add(&request, filter, api);
+                last_time = commit.time;
+                for (index, record) in (commit.first..).zip(&commit.pieces) {
+                    erasure.program.reads(Some(index));
+                    // Nothing is left of an expired message, as of a forgotten one.
+                    scan.push(index, record, || false).into_iter().for_each(&mut add);
                 }
             }
         }
-        let unfinished = scan.finish().into_iter().filter(is_wanted);
-        unfinished.for_each(|request| matches.add(&request, filter, api));
-        Ok(matches)
+        let unfinished = scan.finish();
+        let undecided_since = Some(unfinished.iter().map(|it| it.time).fold(last_time, u64::min));
+        unfinished.into_iter().for_each(add);
+        if !has_filters {
+            matches = Self { senders: matches.senders, ..Self::default() };
+        }
+        Ok(Self { undecided_since, ..matches })
     }
 
-    /// Like [`Self::find`], for only the calls to APIs that check their own credentials.
-    pub(super) fn find_attributed(
+    fn add(
+        &mut self,
+        request: &Request,
         filter: &Filter,
         api: Option<&ApiName>,
-        journal: &Path,
-    ) -> Result<Self, SelectError> {
-        let matches = Self::search(filter, api, journal, |it| it.attribution().is_some())?;
-        Ok(Self { senders: matches.senders, credentials: matches.credentials, ..Self::default() })
-    }
-
-    fn add(&mut self, request: &Request, filter: &Filter, api: Option<&ApiName>) {
-        match ErasureMatch::of(request, filter, api.map(ApiName::as_str), &self.credentials.own) {
+        credentials: &UserCredentials,
+    ) {
+        match ErasureMatch::of(request, filter, api.map(ApiName::as_str), &credentials.own) {
             ErasureMatch::Selected => {
                 self.senders.insert(request.begin, request.sender().unwrap_or_default());
             }
@@ -105,4 +100,42 @@ impl Matches {
             ErasureMatch::Other => {}
         }
     }
+}
+
+/// [DOR-38] Searches the whole journal for the credentials of a user that an API names.
+pub(super) fn find_credentials(
+    subject: &Subject,
+    erasure: &Erasure<'_>,
+) -> Result<UserCredentials, SelectError> {
+    let search =
+        search_of(subject).and_then(|(filter, api)| CredentialSearch::new(&filter.user?, api));
+    let Some(mut search) = search else { return Ok(UserCredentials::default()) };
+    search.read(0, open(erasure)?)?;
+    Ok(search.finish())
+}
+
+fn search_of(subject: &Subject) -> Option<(Filter, Option<&ApiName>)> {
+    subject.filter().map(|(filter, api)| (filter.clone(), api)).or_else(|| subject.attributed())
+}
+
+fn open(erasure: &Erasure<'_>) -> Result<Journal, AuditError> {
+    Journal::open(&erasure.journal, RecordKeys::Beside).map(Journal::past_damage)
+}
+
+/// Reads as many commits as `scan` can search at once. The result is empty at the end of the journal.
+fn read_ahead(journal: &mut Journal, scan: &Scan<'_>) -> Result<Vec<Commit>, SelectError> {
+    let mut commits = Vec::new();
+    let mut bytes = 0;
+    while commits.is_empty() || scan.wants_more(&commits, bytes) {
+        match journal.read()? {
+            Next::Commit(commit) => {
+                bytes += commit.size();
+                commits.push(*commit);
+            }
+            Next::End => break,
+            Next::Broken { index, what, .. } => return Err(SelectError::Broken { index, what }),
+            _ => {}
+        }
+    }
+    Ok(commits)
 }

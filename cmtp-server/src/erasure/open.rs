@@ -25,16 +25,18 @@ pub(super) struct OpenCall {
     api: String,
 }
 
-/// Returns the subject's calls among the messages that start at the entries `open`. `is_match` says
+/// Returns the subject's calls among the messages that start at the entries `open`, from `since` on. `is_match` says
 /// whether a search has selected the message that starts at an entry.
 pub(super) fn find(
     subject: &Subject,
     journal: &Path,
+    since: u64,
     open: &BTreeSet<u64>,
     is_match: impl Fn(u64) -> bool,
 ) -> Result<Vec<OpenCall>, SelectError> {
     let Some(&newest) = open.last() else { return Ok(Vec::new()) };
-    let mut journal = Journal::open(journal, RecordKeys::Beside)?;
+    let mut journal = Journal::open(journal, RecordKeys::Beside)?.past_damage();
+    journal.skip_until(since);
     let mut calls: BTreeMap<u64, (OpenCall, Mentions<'_>)> = BTreeMap::new();
     while journal.next_index() <= newest || !calls.is_empty() {
         let commit = match journal.read()? {

@@ -1,23 +1,28 @@
 //! The plan of an erasure that selects its messages from the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use cmtp_client::audit::search::UserCredentials;
 use cmtp_client::{PrintableJson, printable};
+use cmtp_codec::Digest;
 use cmtp_codec::http::Look;
 use cmtp_codec::journal::Degree;
-use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
+use crate::erasure::Erasure;
 use crate::erasure::error::SelectError;
-use crate::erasure::matches::{Matches, Unsearched};
+use crate::erasure::matches::{Matches, Unsearched, find_credentials};
 use crate::erasure::names::Names;
 use crate::erasure::open::{self, OpenCall};
+use crate::erasure::options::CheckedOptions;
 use crate::erasure::subject::{Mention, Subject};
 use crate::erasure::targets::{Contracts, RecordedExchange, Stored};
-use crate::storage::journal::{JournalFault, JournalFaultKind, check_journal};
+use crate::node::replica::is_importing;
+use crate::node_keys::NodeKeys;
+use crate::storage::journal::{
+    JournalEntry, JournalFault, JournalFaultKind, Layers, Scope, inspect,
+};
 
 /// The messages to erase, and the data that is lost with them.
 pub struct Plan<'a> {
@@ -43,6 +48,8 @@ pub struct Plan<'a> {
     pub(super) last_erasure: Option<u64>,
     /// The time of the journal's last entry.
     pub(super) last_time: u64,
+    /// The time from which a later plan may differ: that of the oldest message that has not ended, or else the last one.
+    undecided_since: u64,
     /// [JRN-8] The latest time outside the filters' period at which the journal dates a call that was made within it.
     pub(super) postdated: Option<u64>,
     /// The first message that cannot be read, and may therefore be the subject's.
@@ -65,6 +72,7 @@ enum Owner {
 }
 
 /// A message in a plan.
+#[derive(Clone)]
 pub(super) struct Selected {
     pub(super) entry: u64,
     pub(super) seal: Digest,
@@ -72,21 +80,23 @@ pub(super) struct Selected {
 }
 
 impl<'a> Plan<'a> {
-    /// Selects the messages that are not yet erased to `degree`. With `with_mentions`, a mention is
-    /// enough.
+    /// Selects the messages that are not yet erased to the degree of `erasure`.
+    ///
+    /// After an `earlier` plan, it reads only the messages that had not ended then, if that is enough. The
+    /// result then has all messages and APIs, but is not for display.
     pub(super) fn read(
         subject: &'a Subject,
-        journal: &Path,
-        node: &PublicKey,
-        degree: Degree,
-        with_mentions: bool,
+        erasure: &Erasure<'_>,
+        earlier: Option<&Self>,
     ) -> Result<Self, SelectError> {
-        let Matches { senders, own_records, unsearched, credentials } =
-            match (subject.filter(), subject.attributed()) {
-                (Some((filter, api)), _) => Matches::find(filter, api, journal)?,
-                (_, Some((filter, api))) => Matches::find_attributed(&filter, api, journal)?,
-                (None, None) => Matches::default(),
-            };
+        let Erasure { journal, node, data, options, .. } = erasure;
+        let &CheckedOptions { degree, with_mentions, .. } = options;
+        let credentials = find_credentials(subject, erasure)?;
+        // [DOR-38] A later call can change whose an earlier one without a name is.
+        let earlier = earlier.filter(|it| it.credentials.own == credentials.own);
+        let since = earlier.map_or(0, |it| it.undecided_since).max(subject.since());
+        let Matches { senders, own_records, unsearched, undecided_since } =
+            Matches::find(subject, since, &credentials, erasure)?;
         let (messages, mentions, values, events) = Default::default();
         let mut plan = Self {
             subject,
@@ -101,6 +111,7 @@ impl<'a> Plan<'a> {
             asks_contracts: false,
             last_erasure: None,
             last_time: 0,
+            undecided_since: 0,
             postdated: None,
             unreadable: None,
             unfinished: 0,
@@ -109,21 +120,28 @@ impl<'a> Plan<'a> {
             credentials,
         };
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
-        let mut unfinished = BTreeSet::new();
-        let check = check_journal(journal, node, |entry| {
+        let mut unfinished = BTreeMap::new();
+        let sealers = NodeKeys::load(data).map(|keys| keys.sealers()).unwrap_or_default();
+        let scope = Scope { known_sealers: &sealers, since, layers: Layers::Decrypted };
+        let is_left = |entry: &JournalEntry| entry.erased.is_none_or(|erased| erased < degree);
+        let search = |entry: &JournalEntry| match &entry.message {
+            Some(message) if is_left(entry) => subject.mention(message),
+            _ => Mention::Absent,
+        };
+        let check = inspect(journal, node, &scope, search, |entry, mention| {
+            erasure.program.reads(Some(entry.index));
             plan.last_time = entry.entry.time;
             if entry.entry.is_of_message() && entry.entry.ends_message() {
                 unfinished.remove(&entry.begin);
             } else if entry.entry.is_of_message() {
-                unfinished.insert(entry.begin);
+                unfinished.entry(entry.begin).or_insert(entry.entry.time);
             }
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             if Degree::of(entry.entry.entry_type) >= Some(degree) {
                 plan.last_erasure = Some(entry.index);
             }
-            let is_left = entry.erased.is_none_or(|erased| erased < degree);
-            let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
+            let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };
             if subject.misses_by_date(message, entry.entry.time) {
                 plan.postdated = Some(entry.entry.time);
             }
@@ -134,7 +152,7 @@ impl<'a> Plan<'a> {
                 plan.senders.entry(sender.clone()).or_default().push(entry.index);
             }
             let is_owned = sender.is_some() || subject.owns(&exchange, &contracts);
-            let is_listed = is_owned || plan.is_mention(entry.index, &exchange);
+            let is_listed = is_owned || plan.is_mention(entry.index, &exchange, &mention);
             let is_erased = is_owned || is_listed && with_mentions;
             if !is_erased && subject.may_cover(&exchange) {
                 plan.add_unsearched(entry.index, &exchange, "its path may mean any other");
@@ -155,26 +173,49 @@ impl<'a> Plan<'a> {
         })?;
         // [JRN-7] An incomplete commit may be the subject's, and stays on disk until the next start.
         plan.unfinished = check.open + u64::from(check.report.torn);
+        // The search has not seen the entries that were added during this pass.
+        let undecided = unfinished.values().copied().chain(undecided_since);
+        plan.undecided_since = undecided.fold(plan.last_time, u64::min);
+        let mut unfinished = BTreeSet::from_iter(unfinished.into_keys());
         plan.open_senders = unfinished.iter().filter_map(|it| senders.get(it).cloned()).collect();
         if subject.filter().is_some() {
             unfinished.retain(|begin| senders.contains_key(begin));
         }
         plan.open_calls =
-            open::find(subject, journal, &unfinished, |it| senders.contains_key(&it))?;
+            open::find(subject, journal, since, &unfinished, |it| senders.contains_key(&it))?;
         plan.open_calls.retain(|call| call.is_owned || with_mentions);
+        // A member may not have imported the entry that erases a message yet.
+        let has_lost_key = !is_importing(data)
+            && check.faults.iter().any(|it| matches!(it.what, JournalFaultKind::Destroyed));
         plan.unreadable = check.faults.into_iter().find(|fault| {
-            matches!(fault.what, JournalFaultKind::Record(_) | JournalFaultKind::NoBeginning)
+            use JournalFaultKind::{Damaged, Destroyed, NoBeginning, Note, Receipt, Record};
+            match fault.what {
+                Record(_) | NoBeginning | Damaged(_) | Receipt(_) => true,
+                // An unreadable note comes first, because it may be the one that erases the message.
+                Note | Destroyed => has_lost_key,
+                _ => false,
+            }
         });
         let (owned, same_name) = names.select();
         plan.messages.extend(owned);
         if with_mentions { &mut plan.messages } else { &mut plan.mentions }.extend(same_name);
+        if let Some(earlier) = earlier {
+            plan.messages.splice(..0, earlier.messages.iter().cloned());
+            plan.messages.sort_by_key(|it| it.entry);
+            plan.messages.dedup_by_key(|it| it.entry);
+            plan.apis.extend(earlier.apis.iter().cloned());
+        }
         Ok(plan)
     }
 
     /// Returns whether the message at `entry` mentions the subject, and lists it if that is unknown.
-    fn is_mention(&mut self, entry: u64, exchange: &RecordedExchange<'_>) -> bool {
-        let mention = self.subject.mention(exchange);
-        if let Mention::Unknown(gap) = &mention {
+    fn is_mention(
+        &mut self,
+        entry: u64,
+        exchange: &RecordedExchange<'_>,
+        mention: &Mention,
+    ) -> bool {
+        if let Mention::Unknown(gap) = mention {
             self.add_unsearched(entry, exchange, &gap.to_string());
         }
         matches!(mention, Mention::Found)

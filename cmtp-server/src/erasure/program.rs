@@ -21,6 +21,10 @@ pub trait Program {
 
     /// Passes a notice on to the operator.
     fn notify(&self, notice: Notice<'_>);
+
+    /// Is told each entry that a selection reads, and `None` once it has finished.
+    #[doc(hidden)]
+    fn reads(&self, _entry: Option<u64>) {}
 }
 
 /// A connection from [`Program::connect`].
@@ -81,7 +85,8 @@ impl fmt::Display for Notice<'_> {
             Self::FormerArchive(warning) => write!(f, "warning: {warning}"),
             Self::Damaged(fault) => write!(
                 f,
-                "warning: a damaged message may also match ({fault}); see `cmtpd journal check`"
+                "warning: a damaged message may also match ({fault}); after a repair of journal/{}, run this again",
+                fault.files
             ),
             Self::Postdated(time) => write!(
                 f,

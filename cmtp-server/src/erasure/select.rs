@@ -71,7 +71,7 @@ impl Erasure<'_> {
         let Some(subject) = &self.options.subject else {
             return Ok(Preview { plan: None, gap: None });
         };
-        let mut plan = self.read_plan(subject)?;
+        let mut plan = self.read_plan(subject, None)?;
         let last = plan.last_time;
         let is_outside = subject.filter().is_some_and(|(filter, _)| !filter.overlaps(last, last));
         let is_ahead = is_outside && clock::is_in_future(last);
@@ -88,10 +88,15 @@ impl Erasure<'_> {
         Ok(Preview { plan: Some(plan), gap })
     }
 
-    pub(super) fn read_plan<'s>(&self, subject: &'s Subject) -> Result<Plan<'s>, SelectError> {
-        let options = &self.options;
+    pub(super) fn read_plan<'s>(
+        &self,
+        subject: &'s Subject,
+        earlier: Option<&Plan<'s>>,
+    ) -> Result<Plan<'s>, SelectError> {
         let read = || {
-            Plan::read(subject, &self.journal, &self.node, options.degree, options.with_mentions)
+            let plan = Plan::read(subject, self, earlier);
+            self.program.reads(None);
+            plan
         };
         let plan = read()?;
         // An erasure during the pass can look like damage once.
@@ -99,7 +104,7 @@ impl Erasure<'_> {
     }
 
     /// [CLU-48] Returns a gap if a member cannot read a message, because the other members still can. On
-    /// a single node nobody can, so that is a warning.
+    /// a single node that is a warning, or else no erasure could succeed after a loss.
     fn damage(&self, plan: &mut Plan<'_>) -> Option<Gap> {
         let fault = plan.unreadable.take()?;
         if self.is_member {
@@ -159,6 +164,7 @@ impl<'a> Selection<'a> {
             streams_of,
             earlier: plan.last_erasure.filter(|_| erasure.is_member || is_archived(erasure.data)),
             gap,
+            plan: Some(plan),
         };
         if checked.is_idle()
             && let Some(gap) = checked.gap.take()

@@ -98,6 +98,11 @@ impl Subject {
         }
     }
 
+    /// Returns the time before which no selected message begins.
+    pub(super) fn since(&self) -> u64 {
+        self.filter().and_then(|(filter, _)| filter.since).unwrap_or(0)
+    }
+
     /// [JRN-8] Returns whether a message was made in the filters' period, but its entry's `time` is after it.
     pub(super) fn misses_by_date(&self, message: &Message, time: u64) -> bool {
         self.filter().is_some_and(|(filter, _)| {
@@ -166,13 +171,15 @@ impl Subject {
             },
             Kind::Name => naming().is_some_and(|it| it.name == self.text),
         };
-        is_party || exchange.targets(contracts).iter().any(|target| self.covers(target))
+        let has_targets = matches!(self.kind, Kind::Person(..) | Kind::Target(_));
+        is_party
+            || has_targets && exchange.targets(contracts).iter().any(|target| self.covers(target))
     }
 
     /// Returns whether a body or a field of the message contains the subject as text.
-    pub(super) fn mention(&self, exchange: &RecordedExchange<'_>) -> Mention {
+    pub(super) fn mention(&self, message: &Message) -> Mention {
         let mut mentions = self.mentions();
-        exchange.message.links.iter().for_each(|link| mentions.push(link));
+        message.links.iter().for_each(|link| mentions.push(link));
         mentions.finish()
     }
 

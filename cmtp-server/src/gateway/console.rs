@@ -10,6 +10,7 @@
 //!
 //! [`page`] serves the files of the web page, which uses only that API.
 
+mod ahead;
 mod body;
 mod bundle;
 mod cursor;
@@ -23,6 +24,7 @@ mod look;
 mod missing;
 mod notes;
 mod owner;
+mod pace;
 mod page;
 mod past;
 mod proof;

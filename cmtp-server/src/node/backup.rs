@@ -37,7 +37,7 @@ use crate::node::erase_closed::finish_in_copy;
 use crate::node::lag::LagError;
 use crate::node::replica::is_importing;
 use crate::node_keys::{NodeKeys, NodeKeysError};
-use crate::storage::journal::{JournalOpenError, is_in_use};
+use crate::storage::journal::{JournalOpenError, SignatureCheck, Survey, is_in_use};
 use crate::storage::log::{KEPT_CHECKPOINTS, LogError, newest_checkpoint};
 
 /// The summary of a finished backup.
@@ -61,6 +61,8 @@ pub struct BackedUp {
     /// Files that are not the node's and could not be copied: sockets, dangling links, unreadable
     /// files.
     pub left_out: Vec<PathBuf>,
+    /// The damaged files of the journal, one sentence each. The backup has the same damage.
+    pub damaged: Vec<String>,
     /// The tree of all copied entries.
     pub(crate) tree: Mark,
 }
@@ -177,7 +179,17 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         // The copy may have both the record of an erasure and the keys that it should destroy.
         finish_in_copy(&journal, keys)?;
     }
-    let logged = tree.finish(entries)?;
+    let logged = tree.finish(entries).or_else(|error| {
+        // The log differs from the entries. If those are damaged, their signatures show where.
+        let mut signatures = SignatureCheck::new(keys, newest.unwrap_or(0));
+        let survey = Survey::read(&journal, node, Some(&mut signatures))?;
+        Err(match survey.damaged.into_iter().next() {
+            Some(damage) => JournalOpenError::of_damage(&data.join(JOURNAL), damage).into(),
+            None => error,
+        })
+    })?;
+    // [JRN-24] The log has confirmed the entries.
+    let damaged = Survey::read(&journal, node, None)?.damaged;
     for subdirectory in
         newest.iter().flat_map(|it| KEPT_CHECKPOINTS.map(|name| format!("{LOG}/{it}/{name}")))
     {
@@ -224,6 +236,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         is_running,
         may_be_behind: false,
         left_out,
+        damaged: damaged.iter().map(ToString::to_string).collect(),
     })
 }
 

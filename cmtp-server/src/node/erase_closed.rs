@@ -10,7 +10,7 @@ use crate::builtin::state::{self, State};
 use crate::clock;
 use crate::config::{CLUSTER, INDEX, JOURNAL, LogSettings};
 use crate::node::lost_entries::FailOn;
-use crate::node::recovery::{RecoveredState, derive_rows};
+use crate::node::recovery::{RecoveredState, derive_rows, replay};
 use crate::node_keys::NodeKeys;
 use crate::storage::index::Index;
 use crate::storage::journal::{
@@ -50,12 +50,13 @@ pub async fn erase_closed(
         index: Arc::clone(&index),
         derive_rows,
     };
-    let found = RecoveredJournal::recover(&config.folder, segment_bytes, &keys.public())?;
+    let found = RecoveredJournal::recover(&config.folder, segment_bytes, &keys)?;
     if data.join(CLUSTER).exists() {
         return Err(EraseError::Member);
     }
     let rows = state::Rows::of_node(&index, &keys);
-    let recovered = RecoveredState::read(&found, &rows, clock::now(), FailOn::Nothing)?;
+    // [JRN-22] The index is removed below, and the node would not start without it.
+    let recovered = RecoveredState::read(&found, &rows, clock::now(), FailOn::DamagedRecords)?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
     // The keys may have been rotated while the node was stopped.
     journal.begin(Arc::clone(&keys), recovered.notes.missing(&keys)?);
@@ -94,15 +95,12 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
             metrics: JournalMetrics::default(),
             derive_rows,
         };
-        let found = RecoveredJournal::recover(folder, COPY_LOG, &keys.public())?;
-        let recovered = RecoveredState::read(
-            &found,
-            &state::Rows::of_node(&index, keys),
-            clock::now(),
-            FailOn::Nothing,
-        )?;
+        let found = RecoveredJournal::recover(folder, COPY_LOG, keys)?;
+        let rows = state::Rows::of_node(&index, keys);
+        replay(&found.history(), &rows, clock::now(), FailOn::Nothing, |_, _| Ok(Vec::new()))?;
+        let erased = Pending::all(&index).map_err(RebuildError::from)?;
         let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
-        for Pending { pieces, degree, .. } in recovered.erased {
+        for Pending { pieces, degree, .. } in erased {
             move_and_destroy(&journal, &index, pieces, degree).await?;
         }
         journal.close();

@@ -1,27 +1,30 @@
-//! Detection of entries that a replay needs but cannot decrypt.
+//! Detection of entries that a replay needs but cannot read.
 //!
-//! No checksum covers the keys of a segment. A replay that skipped such an entry would build an
-//! index without it, and the node would sign an older value as the current one.
+//! A replay that skipped such an entry would build an index without it. The node would then sign an older value as
+//! the current one, or admit a caller who was removed.
 
 use std::io;
-use std::ops::RangeInclusive;
 
-use cmtp_codec::Entry;
-use cmtp_codec::journal::{Degree, Erasure, Expiry, Record};
+use cmtp_codec::journal::{Commit, Record};
+use cmtp_journal::{Gap, Remains};
 use cmtp_spec::EntryType;
 
-use crate::storage::journal::History;
+use crate::storage::journal::{History, REPAIR_ADVICE};
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes;
 
 /// The lost entries at which a replay fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FailOn {
-    /// None: the index will not serve requests, or the operator has declared a loss.
+    /// None, because the index will not serve requests.
     Nothing,
-    /// Entries with a damaged key. A cluster member may import a destroyed key before its note.
+    /// Entries of an unknown type. The operator has declared a loss, but the node's own log can repair these.
+    DamagedEntries,
+    /// Also entries with a damaged record.
+    DamagedRecords,
+    /// Also entries with a damaged key. A cluster member may import a destroyed key before its note.
     DamagedKeys,
-    /// Also writes whose key is all zeros, although no later entry erases them.
+    /// Also entries whose key is all zeros, although no later entry erases them.
     MissingKeys,
 }
 
@@ -30,30 +33,59 @@ pub(super) struct LostEntries<'a> {
     history: &'a History,
     fail_on: FailOn,
     now: u64,
-    /// The erased and expired entries, ascending. Read when the first destroyed key is met.
-    erased: Option<Vec<RangeInclusive<u64>>>,
 }
 
 impl<'a> LostEntries<'a> {
     pub(super) const fn new(history: &'a History, fail_on: FailOn, now: u64) -> Self {
-        Self { history, fail_on, now, erased: None }
+        Self { history, fail_on, now }
     }
 
     /// [JRN-22] Fails if the index needs entry `at`, and its key is lost.
-    pub(super) fn check(&mut self, at: u64, piece: &Record) -> Result<(), RebuildError> {
-        if let Err(error) = self.history.check_key(at, piece) {
-            if self.fail_on != FailOn::Nothing && self.is_needed(at, piece) {
-                return Err(RebuildError::LostKey(at));
-            }
-            tracing::error!(%error, entry = at, "cannot read an entry; run `cmtpd journal check`");
+    pub(super) fn check(&self, at: u64, piece: &Record) -> Result<(), RebuildError> {
+        let is_damaged = self.history.check_decryption(at, piece).is_err();
+        let is_lost = self.is_lost(at, piece, is_damaged)?;
+        if is_damaged || is_lost {
+            tracing::error!("{}; {REPAIR_ADVICE}", self.history.damaged_key(at));
         }
-        let is_missing = self.fail_on == FailOn::MissingKeys
-            && is_local_write(at, piece)
-            && !piece.hidden.keys.has_content();
-        match is_missing && !self.is_erased(at)? {
-            true => Err(RebuildError::LostKey(at)),
-            false => Ok(()),
+        if is_lost { Err(RebuildError::LostKey(at)) } else { Ok(()) }
+    }
+
+    /// [JRN-22] Fails if the index may need an entry of `gap`. Returns the commit to apply in its place, if any.
+    pub(super) fn skip(&self, gap: Gap) -> Result<Option<Commit>, RebuildError> {
+        let Gap { damage, remains, .. } = gap;
+        let commit = match remains {
+            Remains::Entries(commit) => Some(commit),
+            Remains::Records(_) | Remains::Nothing(_) => None,
+        };
+        let mut is_lost = commit.is_none() && self.fail_on >= FailOn::DamagedEntries;
+        for (at, piece) in commit.iter().flat_map(|it| (it.first..).zip(&it.pieces)) {
+            is_lost |= match piece.hidden.keys.has_content() {
+                true => self.fail_on >= FailOn::DamagedRecords && self.is_needed(at, piece),
+                false => self.is_lost(at, piece, false)?,
+            };
         }
+        if is_lost {
+            return Err(self.history.error(damage).into());
+        }
+        tracing::error!("{damage}; {REPAIR_ADVICE}");
+        Ok(commit)
+    }
+
+    fn is_lost(&self, at: u64, piece: &Record, is_damaged: bool) -> io::Result<bool> {
+        if is_damaged {
+            return Ok(self.fail_on >= FailOn::DamagedKeys && self.is_needed(at, piece));
+        }
+        if piece.hidden.keys.has_content() || self.fail_on < FailOn::DamagedKeys {
+            return Ok(false);
+        }
+        if piece.entry.is_of_message() || piece.entry.entry_type == EntryType::CHANGES {
+            let is_state = is_local_write(at, piece) || !piece.entry.is_of_message();
+            return Ok(self.fail_on == FailOn::MissingKeys
+                && is_state
+                && !self.history.is_erased(at)?);
+        }
+        // [ERA-4] No other entry of the node's own is ever erased.
+        Ok(self.is_needed(at, piece))
     }
 
     /// Returns whether an entry's content affects later responses.
@@ -72,40 +104,9 @@ impl<'a> LostEntries<'a> {
             _ => true,
         }
     }
-
-    fn is_erased(&mut self, at: u64) -> io::Result<bool> {
-        let erased = match &mut self.erased {
-            Some(erased) => erased,
-            unread => unread.insert(erased_after(self.history, at)?),
-        };
-        let position = erased.partition_point(|range| *range.end() < at);
-        Ok(erased.get(position).is_some_and(|range| range.contains(&at)))
-    }
 }
 
 /// Returns whether a piece is a write that the node executed itself.
 fn is_local_write(at: u64, piece: &Record) -> bool {
     piece.entry.entry_type == EntryType::OUTCOME && piece.begin == at
-}
-
-/// Returns the entries that the notes after entry `at` erase, as ascending, disjoint ranges.
-fn erased_after(history: &History, at: u64) -> io::Result<Vec<RangeInclusive<u64>>> {
-    let is_note = |entry: &Entry| {
-        entry.entry_type == EntryType::EXPIRED || Degree::of(entry.entry_type).is_some()
-    };
-    let mut ranges = Vec::new();
-    let later = std::iter::once(at..=history.entries().saturating_sub(1));
-    history.each_piece(later, is_note, |note| {
-        ranges.extend(Erasure::read(note).into_iter().flat_map(|it| it.pieces).map(|it| it..=it));
-        ranges.extend(Expiry::read(history.entries(), note).into_iter().flat_map(|it| it.pieces));
-    })?;
-    ranges.sort_unstable_by_key(|range| *range.start());
-    ranges.dedup_by(|next, kept| {
-        let overlaps = next.start() <= kept.end();
-        if overlaps {
-            *kept = *kept.start()..=*kept.end().max(next.end());
-        }
-        overlaps
-    });
-    Ok(ranges)
 }

@@ -23,6 +23,7 @@ use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
 use crate::storage::cluster::Consensus;
 use crate::storage::journal::{Disk, Journal, JournalMetrics};
+use crate::storage::summaries::Summaries;
 use crate::upstream::nats::{AuditMetrics, BusMetrics};
 use crate::upstream::peer::PeerStatus;
 
@@ -210,6 +211,12 @@ impl Monitor {
             let help = "Age of the oldest entry that no timestamp covers, or 0 if there is none";
             registry.register_with_unit("log_unstamped_age", help, Unit::Seconds, gauge(age));
         }
+        let config = &self.pipeline.live().config;
+        if config.console.is_some() {
+            let summaries = Summaries::new(&config.data, self.pipeline.ledger.journal.follow());
+            let help = "Number of entries that the console has yet to make Bloom filters for";
+            registry.register("filter_lag", help, gauge(summaries.filter_lag()));
+        }
         if self.has_archive.load(Ordering::Relaxed) {
             let lag = self
                 .pipeline
@@ -261,7 +268,7 @@ impl Counters {
         // Querying a stalled disk would block the scrape too.
         let is_stalled = journal.condition().stall().is_some();
         let disk = if is_stalled { None } else { journal.reserve().disk() };
-        if let Some(Disk { free, size }) = disk {
+        if let Some(Disk { free, size, .. }) = disk {
             let help = "Free space on the journal's disk";
             registry.register_with_unit("disk_free", help, Unit::Bytes, gauge(free));
             let help = "Size of the journal's disk";

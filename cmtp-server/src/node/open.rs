@@ -104,8 +104,7 @@ impl Node {
         let peers = read_peers(&config.data)?;
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
-        let found =
-            RecoveredJournal::recover(&folder, config.journal.segment_bytes, &keys.public())?;
+        let found = RecoveredJournal::recover(&folder, config.journal.segment_bytes, &keys)?;
         let (index, recovered) = read(config, &found, &keys)?;
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
@@ -310,7 +309,7 @@ fn read(
     keys: &NodeKeys,
 ) -> Result<(Arc<Index>, RecoveredState), RebuildError> {
     // [JRN-22] A new log tells callers and auditors of the loss.
-    let fail_on = if config.follow_log { FailOn::Nothing } else { FailOn::MissingKeys };
+    let fail_on = if config.follow_log { FailOn::DamagedEntries } else { FailOn::MissingKeys };
     let recover =
         |index| RecoveredState::read(found, &state::Rows::of_node(&index, keys), now(), fail_on);
     let index = Arc::new(open_index(config, found));

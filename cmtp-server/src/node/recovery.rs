@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
+use cmtp_journal::{Item, OpenMessages};
 use cmtp_spec::{EntryType, Opcode};
 
 use crate::access::sessions::{self, Grants, Unreadable};
@@ -16,7 +17,9 @@ use crate::builtin::{contracts, names, state};
 use crate::node::lost_entries::{FailOn, LostEntries};
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::{Draft, History, Pending, RecoveredJournal, unfinished};
+use crate::storage::journal::{
+    Draft, History, JournalOpenError, Pending, RecoveredJournal, unfinished,
+};
 use crate::storage::ledger::RebuildError;
 use crate::storage::{task_creators, writes};
 
@@ -91,18 +94,23 @@ impl RecoveredState {
         // [SES-17] Revocations survive a restart.
         let grants = Grants::load(index, |at| history.piece(at), now)?;
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;
-        let mut unfinished = unfinished::unfinished(index)?;
-        // A streamed write is in both lists.
-        let streams: HashSet<_> = unfinished.iter().map(|pieces| pieces.first().copied()).collect();
-        let writes = writes::unfinished(index)?.into_iter();
-        unfinished.extend(writes.filter(|intent| !streams.contains(&intent.first().copied())));
         Ok(Self {
             notes: NodeNotes::read(index)?,
             grants,
             erased: Pending::all(index)?,
-            unfinished,
+            unfinished: unfinished_messages(index)?,
         })
     }
+}
+
+/// Returns the entries of each message that has no final seal.
+fn unfinished_messages(index: &Index) -> io::Result<Vec<Vec<u64>>> {
+    let mut unfinished = unfinished::unfinished(index)?;
+    // A streamed write is in both lists.
+    let streams: HashSet<_> = unfinished.iter().map(|pieces| pieces.first().copied()).collect();
+    let writes = writes::unfinished(index)?.into_iter();
+    unfinished.extend(writes.filter(|intent| !streams.contains(&intent.first().copied())));
+    Ok(unfinished)
 }
 
 /// Applies the entries of `history` that the index lacks. `more_rows` adds to each entry's rows.
@@ -117,18 +125,32 @@ pub(crate) fn replay(
     groups::migrate_named_rows(state_rows)?;
     names::index_lookalikes(index)?;
     let mut erased = ErasedProgress { found: history, notes: None, start: index.next() };
-    let mut lost = LostEntries::new(history, fail_on, now);
-    let (mut applied, mut was_far_behind) = (Ok(()), false);
-    history.read(index.next(), |commit| {
-        if applied.is_ok() {
-            was_far_behind |= index.lacks(history.entries().saturating_sub(commit.first));
-            applied = (commit.first..)
-                .zip(&commit.pieces)
-                .try_for_each(|(at, piece)| lost.check(at, piece))
-                .and_then(|()| apply_commit(state_rows, commit, &mut erased, now, &more_rows));
+    let lost = LostEntries::new(history, fail_on, now);
+    let mut open = OpenMessages::default();
+    for &begin in unfinished_messages(index)?.iter().filter_map(|it| it.first()) {
+        if let Ok(Some(entry)) = history.entry(begin) {
+            open.add(begin, &entry);
         }
+    }
+    let mut was_far_behind = false;
+    history.read(index.next(), |mut item| {
+        open.follow(&mut item);
+        let entries = item.entries();
+        was_far_behind |= index.lacks(history.entries().saturating_sub(entries.start));
+        let commit = match item {
+            Item::Commit(commit) => {
+                let mut pieces = (commit.first..).zip(&commit.pieces);
+                pieces.try_for_each(|(at, piece)| lost.check(at, piece))?;
+                Some(commit)
+            }
+            Item::Gap(gap) => lost.skip(*gap)?,
+        };
+        match commit {
+            Some(commit) => apply_commit(state_rows, &commit, &mut erased, now, &more_rows)?,
+            None => index.merge([], entries.end),
+        }
+        Ok::<_, RebuildError>(())
     })?;
-    applied?;
     names::drop_hints(index)?;
     if was_far_behind {
         // Persist now, or a crash would leave more to replay than normal traffic ever does.
@@ -233,11 +255,13 @@ impl ErasedProgress<'_> {
         }
         if self.notes.is_none() {
             let notes = self.notes.insert(HashMap::new());
-            self.found.read(at, |commit| {
-                let all =
-                    commit.pieces.iter().filter(|it| Degree::of(it.entry.entry_type).is_some());
+            // The replay meets any damage later.
+            self.found.read(at, |item| {
+                let pieces = item.into_commit().map(|it| it.pieces).unwrap_or_default();
+                let all = pieces.iter().filter(|it| Degree::of(it.entry.entry_type).is_some());
                 let all = all.filter_map(Erasure::read).filter(|it| it.group.is_some());
                 notes.extend(all.filter_map(|it| Some((*it.pieces.first()?, it))));
+                Ok::<_, JournalOpenError>(())
             })?;
         }
         let note = self.notes.as_mut().and_then(|notes| notes.remove(&at));

@@ -70,7 +70,7 @@ impl Replica {
     pub(crate) fn open(config: &Config, metrics: JournalMetrics) -> Result<Self, NodeError> {
         let keys = Arc::new(NodeKeys::load(&config.data)?);
         let (folder, segment_bytes) = (config.data.join(JOURNAL), config.journal.segment_bytes);
-        let found = RecoveredJournal::recover(&folder, segment_bytes, &keys.public())?;
+        let found = RecoveredJournal::recover(&folder, segment_bytes, &keys)?;
         import::discard_partial_index(&config.data).map_err(RebuildError::from)?;
         let history = found.history();
         let replayed = || {

@@ -106,7 +106,7 @@ fn rows(
     keys: &NodeKeys,
     has_index: bool,
 ) -> (Vec<(Vec<u8>, StoredRow)>, RecoveredState, u64) {
-    let found = RecoveredJournal::recover(&data.join(JOURNAL), LOG, &keys.public()).unwrap();
+    let found = RecoveredJournal::recover(&data.join(JOURNAL), LOG, keys).unwrap();
     let index = match has_index {
         true => Index::open(&data.join(INDEX), found.seals()).unwrap(),
         false => Index::default(),
@@ -276,8 +276,7 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let index = Arc::new(Index::default());
     index.merge([(entry, Row { key: b"ndecoy".to_vec(), value: Some(Vec::new()) })], 0);
     let image = image(dir.path());
-    let found =
-        RecoveredJournal::recover(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
+    let found = RecoveredJournal::recover(&image.path().join(JOURNAL), LOG, &keys).unwrap();
     RecoveredState::read(&found, &Rows::of_node(&index, &keys), now(), FailOn::MissingKeys)
         .unwrap();
     let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();

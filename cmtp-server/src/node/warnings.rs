@@ -44,6 +44,8 @@ pub(crate) enum WarningSubject {
     Clock,
     /// The configuration file.
     Configuration,
+    /// A damaged file of the journal.
+    Damage,
     /// Erased keys that have come back in the archive.
     ErasedKeys,
     /// Objects of the archive in a cold storage class.
@@ -58,6 +60,8 @@ pub(crate) enum WarningSubject {
     Peers,
     /// Anything that delays retention.
     Retention,
+    /// The free space of the journal's disk.
+    Space,
     /// The timestamp authority.
     Timestamps,
 }
@@ -135,7 +139,7 @@ pub(crate) fn clock_behind(now: u64, last: u64) -> String {
     format!(
         "the system clock ({}) is earlier than the journal's last entry ({}); correct the clock. \
          If it is correct, it was ahead earlier, and new entries use the last entry's time until \
-         the clock catches up",
+         the clock catches up, so retention removes them late",
         time(now),
         time(last)
     )

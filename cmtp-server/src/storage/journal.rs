@@ -14,14 +14,17 @@
 
 mod batcher;
 mod body;
+mod catalog;
 mod committer;
 mod condition;
 mod erase;
 mod expire;
 pub(crate) mod extend;
 mod fence;
+mod filter_keys;
 mod find;
 mod group;
+mod history;
 mod inspect;
 mod lock;
 mod messages;
@@ -37,7 +40,9 @@ mod reserve;
 mod scan;
 mod segment;
 mod signer;
+mod signers;
 mod store;
+mod survey;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
@@ -59,6 +64,7 @@ use cmtp_codec::journal::{
 };
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
+use cmtp_journal::Item;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OnceCell, oneshot, watch};
@@ -69,23 +75,29 @@ use crate::storage::index::{Damage, Index, Row};
 use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
+use crate::storage::journal::filter_keys::FilterKeys;
 pub(crate) use crate::storage::journal::find::{FindError, FoundMessage, Named};
+pub(crate) use crate::storage::journal::history::History;
 pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };
+pub(crate) use crate::storage::journal::inspect::{Layers, Scope, inspect};
 pub use crate::storage::journal::lock::is_in_use;
+pub(crate) use crate::storage::journal::lock::lock;
 use crate::storage::journal::messages::{KeyChange, PendingRecord, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
-pub use crate::storage::journal::open::JournalOpenError;
+pub use crate::storage::journal::open::{JournalOpenError, REPAIR_ADVICE};
 pub(crate) use crate::storage::journal::proposer::{Proposed, take_commit};
-pub(crate) use crate::storage::journal::recovery::{History, RecoveredJournal};
+pub(crate) use crate::storage::journal::recovery::RecoveredJournal;
 pub(crate) use crate::storage::journal::replica::{Appender, ReplicaJournal};
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;
 pub use crate::storage::journal::scan::JournalReport;
-pub(crate) use crate::storage::journal::scan::JournalWalk;
+pub(crate) use crate::storage::journal::scan::last_time;
+pub(crate) use crate::storage::journal::signers::SignatureCheck;
 use crate::storage::journal::store::JournalStore;
-pub(crate) use crate::storage::journal::store::{EntryBytes, UnreadableEntry, last_time};
+pub(crate) use crate::storage::journal::store::{Check, EntryBytes, UnreadableEntry};
+pub(crate) use crate::storage::journal::survey::Survey;
 
 /// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {
@@ -163,9 +175,28 @@ impl Follower {
         self.durable.wait_for(|&durable| durable > seen).await.ok().map(|durable| *durable)
     }
 
-    /// Reads the commit that has entry `index`.
+    /// Reads the commit that has entry `index`, to pass it on.
     pub(crate) fn commit(&self, index: u64) -> io::Result<Commit> {
-        self.store.read(index)
+        self.store.read_signed(index)
+    }
+
+    /// Reads the commit or the gap that has entry `index`.
+    pub(crate) fn item(&self, index: u64, check: Check) -> io::Result<Item> {
+        self.store.item(index, check)
+    }
+
+    /// Fails if the piece of entry `index` has a damaged key.
+    pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
+        self.store.check_key(index, piece)
+    }
+
+    /// Fails if `commit` has a damaged key.
+    pub(crate) fn check_keys(&self, commit: &Commit) -> io::Result<()> {
+        // In a WAL file, the commit's checksum covers them.
+        if self.store.segment(commit.first).is_none() {
+            return Ok(());
+        }
+        (commit.first..).zip(&commit.pieces).try_for_each(|(at, it)| self.store.check_key(at, it))
     }
 
     /// Reads the piece of entry `index`.
@@ -202,15 +233,26 @@ impl Follower {
         readers::run(None, read).await
     }
 
-    /// Returns the entries of the segment that holds entry `index`, or `None` while that is in the WAL.
-    pub(crate) fn segment_range(&self, index: u64) -> Option<Range<u64>> {
-        self.store.segment_range(index)
+    /// Returns the entries of the file that holds entry `index`. Those of the newest have no end.
+    pub(crate) fn file_range(&self, index: u64) -> Range<u64> {
+        self.store.file_range(index)
     }
 
-    /// Reads the keys of these entries, which must be in one segment.
-    pub(crate) fn moved_keys(&self, entries: Range<u64>) -> io::Result<Vec<u8>> {
-        let (segment, _) = self.store.segment(entries.start).ok_or(io::ErrorKind::NotFound)?;
-        segment.keys(entries)
+    /// Reads intact commits from the one that holds entry `index`, up to about `bytes` or the end of their segment.
+    /// The result is empty for a damaged commit, and for one in the WAL.
+    pub(crate) fn commits_from(&self, index: u64, bytes: usize) -> Vec<Commit> {
+        self.store.commits_from(index, bytes)
+    }
+
+    /// Reads the keys of these entries, which must be in one file.
+    pub(crate) fn record_keys(&self, entries: Range<u64>) -> io::Result<Vec<u8>> {
+        if let Some((segment, _)) = self.store.segment(entries.start) {
+            return segment.keys(entries);
+        }
+        let mut keys = Vec::new();
+        let entries = Vec::from_iter(entries);
+        self.store.each_remaining_piece(&entries, |_, piece| keys.extend(piece.hidden.keys.0))?;
+        Ok(keys)
     }
 
     /// Returns a counter that changes whenever keys are destroyed. Content that was decoded under a
@@ -219,22 +261,28 @@ impl Follower {
         self.store.erasures()
     }
 
+    pub(crate) fn filter_keys(&self) -> &FilterKeys {
+        &self.store.filter_keys
+    }
+
     /// Returns the newest durable entry that is not later than `time`. Blocks on the disk.
     pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<DatedEntry>> {
-        let (mut first, mut end, mut found) = (0, self.durable(), None);
-        while first < end {
-            let middle = first + (end - first) / 2;
-            let entry = self.entries(middle, 1)?.first().and_then(Entry::from_bytes);
-            // [JRN-8] Entry times do not decrease.
-            match entry.filter(|entry| entry.time <= time) {
-                Some(entry) => {
-                    (first, found) =
-                        (middle + 1, Some(DatedEntry { index: middle, time: entry.time }))
-                }
-                None => end = middle,
-            }
+        let end = self.durable();
+        let stated = |index| {
+            Ok(self.entries(index, 1)?.first().and_then(Entry::from_bytes).map(|it| it.time))
+        };
+        let around = self.store.catalog.entries_around(time);
+        let found =
+            last_until(time, around.start.min(end).saturating_sub(1)..around.end.min(end), stated)?;
+        // No checksum covers an entry's time, so the commits on both sides must confirm the result.
+        let next = found.map_or(0, |it| it.index + 1);
+        let is_last = next == end || self.store.time_from(next)?.is_none_or(|it| it > time);
+        match found {
+            Some(it) if self.store.time_from(it.index)? != Some(it.time) => {}
+            _ if is_last => return Ok(found),
+            _ => {}
         }
-        Ok(found)
+        last_until(time, 0..end, |index| self.store.time_from(index))
     }
 
     /// Returns up to `max` durable entries, starting at `from`. The result is empty if there are
@@ -255,6 +303,28 @@ impl Follower {
         let read = tokio::task::spawn_blocking(move || follower.entries(from, max));
         read.await.map_err(io::Error::other)?
     }
+}
+
+/// Returns the last of `entries` that is not later than `time`.
+fn last_until(
+    time: u64,
+    entries: Range<u64>,
+    time_of: impl Fn(u64) -> io::Result<Option<u64>>,
+) -> io::Result<Option<DatedEntry>> {
+    let Range { start: mut first, mut end } = entries;
+    let mut found = None;
+    while first < end {
+        let middle = first + (end - first) / 2;
+        // [JRN-8] Entry times do not decrease.
+        match time_of(middle)?.filter(|it| *it <= time) {
+            Some(time) => {
+                first = middle + 1;
+                found = Some(DatedEntry { index: middle, time });
+            }
+            None => end = middle,
+        }
+    }
+    Ok(found)
 }
 
 /// A piece to journal: the fields of its entry and its encrypted content.
@@ -502,7 +572,7 @@ impl Journal {
         entries: &[u64],
     ) -> io::Result<Vec<(Record, Receipt)>> {
         let Some(&first) = entries.first() else { return Ok(Vec::new()) };
-        let commit = self.store.read(first)?;
+        let commit = self.store.read_signed(first)?;
         let origin = log_origin(&self.node, self.store.log_of(commit.first));
         let read = |index: &u64| {
             let offset = usize::try_from(index.checked_sub(commit.first)?).ok()?;
@@ -531,6 +601,11 @@ impl Journal {
         self.store.log_of(u64::MAX)
     }
 
+    /// Returns a reader of the entries so far.
+    pub(crate) fn history(&self) -> History {
+        History::new(self.dir.clone(), Arc::clone(&self.store), self.entries())
+    }
+
     /// Returns a handle for following the journal from another thread or task.
     pub(crate) fn follow(&self) -> Follower {
         let (dir, store) = (self.dir.as_path().into(), Arc::clone(&self.store));
@@ -557,6 +632,12 @@ impl Journal {
     /// Returns the reason for the journal's failure, if it has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failed.borrow().clone().or_else(|| self.index_damage.reason())
+    }
+
+    /// Returns the last entry that could not be read, if that is still so. Blocks on the disk.
+    pub(crate) fn unreadable(&self) -> Option<UnreadableEntry> {
+        self.store.retry_unreadable();
+        self.store.unreadable()
     }
 
     /// Returns the health of the journal's disk.

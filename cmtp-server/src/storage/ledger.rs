@@ -415,13 +415,13 @@ pub enum RebuildError {
     Journal(#[from] JournalError),
     /// The key of an entry that the index needs is damaged.
     #[error(
-        "the key of journal entry {0} is damaged, so the node would serve outdated data; copy \
-         that entry's .keys file from a backup, or accept the loss: start once with --follow-log"
+        "the key of journal entry {0} is damaged, so the node would serve outdated data; run \
+         `cmtpd journal check --repair` with a backup, or accept the loss: start once with --follow-log"
     )]
     LostKey(u64),
     /// A revocation cannot be read.
     #[error(
-        "cannot read revocation {0} in the journal, so the revoked credentials would be accepted; restore its keys from a backup"
+        "cannot read revocation {0} in the journal, so the revoked credentials would be accepted; run `cmtpd journal check --repair` with a backup"
     )]
     Revocation(Digest),
     /// The system provides no random numbers.

@@ -44,8 +44,7 @@ pub(crate) use crate::storage::log::continuity::{
 };
 use crate::storage::log::cosigned::RecentCheckpoints;
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
-use crate::storage::log::directory::LogDir;
-pub(crate) use crate::storage::log::directory::{CHECKPOINT, KEPT_CHECKPOINTS, log_name};
+pub(crate) use crate::storage::log::directory::{CHECKPOINT, KEPT_CHECKPOINTS, LogDir, log_name};
 pub use crate::storage::log::marked::marked_proof;
 use crate::storage::log::sequencer::{
     RecentSeals, Sequencer, SequencerTask, restore, without_repeats,
@@ -420,7 +419,7 @@ pub enum LogError {
     #[error(
         "transparency log: the last checkpoint has size {size}, but the journal has size {entries}: it was restored from a backup, \
          or copied without `cmtpd backup` while the node ran; start once with --follow-log to start a new log that records this, \
-         or restore a newer journal"
+         or run `cmtpd journal check --repair` with a copy that has the missing entries"
     )]
     Smaller {
         /// Size of the signed tree.

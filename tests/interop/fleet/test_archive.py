@@ -230,9 +230,10 @@ class Failures(Single):
         [records, *_], [keys, *_], [*_, last] = self.objects("records", "records"), self.objects("keys", "keys"), self.objects("records", "recent/records")
         for path, change, cause in [
             (records, None, "missing or damaged"),
-            (records, lambda it: it[:-900] + bytes([it[-900] ^ 1]) + it[-899:], "missing or damaged"),
+            (records, lambda it: it[:-900] + bytes([it[-900] ^ 1]) + it[-899:], f"{records}: the part is damaged"),
             (records, lambda it: it[: len(it) // 2], "missing or damaged"),
             (keys, None, "missing or damaged"),
+            (keys, lambda it: it[:-1], f"{keys}: the part's keys are damaged"),
             (keys, lambda it: it[:-64] + b"\1" * 64, "does not decrypt"),
             (keys, lambda it: it[:-64] + bytes(64), "no erasure is recorded"),
             (last, None, "the journal ends before"),

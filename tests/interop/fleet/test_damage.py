@@ -61,6 +61,49 @@ class Objects(Single):
         until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
         self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
+    def test_the_archive_repairs_a_segment_but_not_an_erased_call(self):
+        # [JRN-25]
+        self.start()
+        self.node.call(self.ada, b"private")
+        link = self.node.call(self.bob, b"kept")
+        self.erase_ada()
+        self.node.wait_for_archive()
+        self.node.stop()
+        for extension in "records", "keys":
+            file = self.node.data / f"journal/{0:020}.{extension}"
+            file.write_bytes(b"x" * file.stat().st_size)
+            self.assertIn(f"{0:020}.", self.node.cmtpd("journal", "check", code=1).stderr)
+            self.node.cmtpd("journal", "check", "--repair", self.url)
+        self.node.start()
+        self.assertEqual(self.node.get(link, self.bob).status, 200)
+        self.assertEqual(self.cmtp("audit", "search", self.node.data, "--text", "private").stdout, "")
+
+    def test_a_damaged_entry_or_key_is_not_uploaded(self):
+        # [JRN-24]
+        self.node.configure("")
+        self.start()
+        self.node.call(self.ada, b"private")
+        self.node.call(self.bob, b"kept")
+        self.erase_ada()
+        self.node.stop()
+        self.node.cmtpd("backup", self.folder / "backup")
+        index = json.loads(self.cmtp("audit", "search", self.node.data, "--text", "kept", "--json").stdout)["index"]
+        self.node.configure(self.archive_table)
+        for extension, offset, zeros in ("entries", 68 * index + 7, 0), ("keys", 64 * index, 0), ("keys", 64 * index, 64):
+            file = self.node.data / f"journal/{0:020}.{extension}"
+            damaged = bytearray(file.read_bytes())
+            damaged[offset] ^= 1
+            damaged[offset:offset + zeros] = bytes(zeros)
+            file.write_bytes(damaged)
+            self.node.start()
+            until("the upload fails", lambda file=file: self.node.health().count(f"{file.name} is damaged") == 2)
+            self.node.stop()
+            self.node.cmtpd("journal", "check", "--repair", self.folder / "backup")
+        self.node.start()
+        self.node.wait_for_archive()
+        self.audit()
+        self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
+
     def test_other_objects_do_not_shorten_a_listing(self):
         # [ARC-11]
         self.start()
@@ -252,6 +295,23 @@ class Shared(Fleet):
             self.wait_for_problems("still has a key", "api-0 (node")
             self.assertEqual({it["name"]: it["state"] for it in self.status()["nodes"]}, {"api-0": "running", "api-1": "revoked"})
         self.audit()
+
+    def test_a_zeroed_key_keeps_an_erasure_open(self):
+        # [JRN-24]
+        [node] = self.start(1)
+        node.call(self.ada, b"other")
+        node.call(self.bob, b"private")
+        # This moves the entries to a segment, whose keys have no checksum.
+        self.fleet("erase", "--text", "other", "--until", "0s", "--yes")
+        self.wait_until_closed()
+        call = json.loads(self.cmtp("audit", "search", node.data, "--text", "private", "--json").stdout)
+        with (node.data / f"journal/{0:020}.keys").open("r+b") as file:
+            for index in call["begin"], call["index"]:
+                file.seek(64 * index)
+                file.write(bytes(64))
+        self.fleet("erase", "--text", "private", "--yes")
+        waits = f"an erasure waits: the file {0:020}.keys is damaged"
+        until("the order waits", lambda: waits in self.fleet("status", code=None).stderr)
 
     def test_no_number_is_given_twice(self):
         # [FLT-4]

@@ -61,7 +61,7 @@ impl Scene {
     /// Whether a readable message of the journal contains `text`.
     fn journal_has(&self, text: &str) -> bool {
         let data = self.node.data().to_str().unwrap();
-        !self.home.cmtp(["audit", "grep", data, "--text", text]).stdout.is_empty()
+        !self.home.cmtp(["audit", "grep", data, &format!("--text={text}")]).stdout.is_empty()
     }
 }
 

@@ -23,7 +23,9 @@ fn restore(node: &mut Node, backup: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_position_is_checked_even_after_its_number_was_reused() {
     // [EVT-4] [EVT-6]
-    let (mut node, folder) = (Node::start(""), tempfile::tempdir().unwrap());
+    // A caller that had seen a checkpoint of the lost entries would reject the node before it sent a position.
+    let mut node = Node::start("[log]\ninterval-ms = 600000\nmerge-delay = 1200\n");
+    let folder = tempfile::tempdir().unwrap();
     let caller = Caller::allowed(&node, &ALL);
     let channel = caller.channel();
     write(&channel, "0xEW:orders", "kept").await;

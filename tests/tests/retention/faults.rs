@@ -1,10 +1,15 @@
 //! Retention in a journal with several segments, of which one may be damaged or in use.
 
 use std::fs;
+use std::io::Read;
 use std::path::PathBuf;
+use std::process::Stdio;
 
-use cmtp_client::hold_records;
-use cmtp_tests::{files, until};
+use cmtp_client::{Request, hold_records};
+use cmtp_codec::Fqmn;
+use cmtp_tests::load::Caller;
+use cmtp_tests::{OutputExt, files, until};
+use futures::future::try_join_all;
 
 use super::Scene;
 use crate::api::upstream::Upstream;
@@ -45,32 +50,51 @@ async fn the_first_run_frees_the_space_of_requests() {
 }
 
 #[tokio::test]
-async fn the_node_names_a_damaged_file_until_it_is_replaced() {
+async fn a_wrong_time_in_a_segments_first_entry_does_not_end_retention() {
+    // [RET-7]
     let upstream = Upstream::start();
     let mut scene = Scene::with_orders(&upstream);
     scene.stop();
-    let file = scene.segments().remove(1);
-    let intact = fs::read(&file).unwrap();
-    let mut damaged = intact.clone();
-    damaged[BODY / 2..][..100].fill(0);
-    fs::write(&file, damaged).unwrap();
+    let file = scene.segments().remove(1).with_extension("entries");
+    let mut entries = fs::read(&file).unwrap();
+    entries[13] ^= 0x40;
+    fs::write(&file, entries).unwrap();
     scene.node.restart();
     scene.at(3);
     let name = file.file_name().unwrap().to_str().unwrap();
     until("the node names the file", async || scene.warns_of(name)).await;
-
+    // The damaged segment is not rewritten.
+    until("the other space is free", async || scene.stored_bodies() <= 2).await;
     scene.stop();
-    fs::write(&file, intact).unwrap();
-    scene.cmtpd("journal check");
+    scene.cmtpd("journal check --repair");
     scene.node.restart();
     scene.loses("xxxx").await;
-    assert!(!scene.warns_of(name));
     scene.is_sound(&[]);
 }
 
 #[tokio::test]
+async fn a_search_that_waits_for_its_reader_does_not_block_retention() {
+    let mut scene = Scene::new("age = \"2h\"");
+    let connection = Caller::new(&scene.node).connect().await;
+    // Their lines do not fit a pipe.
+    let target = Fqmn::parse(&format!("0xS:echo:{}", "old-echo".repeat(20))).unwrap();
+    for _ in 0..12 {
+        try_join_all((0..50).map(|_| connection.call(Request::new(target.clone())))).await.unwrap();
+    }
+    let mut search = scene.home.command();
+    search.args(["audit", "search", "--json"]).arg(scene.node.data());
+    let mut search = search.stdout(Stdio::piped()).spawn().unwrap();
+    search.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    scene.at(3);
+    scene.loses("old-echo").await;
+    assert!(search.try_wait().unwrap().is_none());
+    let rest = search.wait_with_output().unwrap().succeeded().out();
+    assert!(!rest.contains("forgotten") && !rest.contains("damaged"), "{rest}");
+}
+
+#[tokio::test]
 async fn the_node_warns_while_a_reader_blocks_retention() {
-    const WARNING: &str = "has held the journal for over an hour";
+    const WARNING: &str = "a run of retention has lasted over an hour";
     let mut scene = Scene::new("age = \"2h\"");
     scene.says("call ~0xS:echo -d old-echo");
     let held = hold_records(&scene.journal()).unwrap();

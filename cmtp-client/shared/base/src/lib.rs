@@ -13,6 +13,8 @@ mod issuer_nonce;
 mod journal_lock;
 #[cfg(feature = "manual")]
 pub mod manual;
+#[doc(hidden)]
+pub mod parallel;
 #[cfg(unix)]
 #[doc(hidden)]
 pub mod platform;

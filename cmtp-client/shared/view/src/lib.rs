@@ -42,11 +42,11 @@ pub use crate::call::{BodyRun, Call, CallBody, CallHeader};
 pub use crate::claim::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
 };
-#[doc(hidden)]
-pub use crate::conversation::SearchBudget;
 pub use crate::conversation::{
     Conversation, DuplexMessage, MessageKind, SearchGap, Side, TextSearch,
 };
+#[doc(hidden)]
+pub use crate::conversation::{SearchBudget, Terms};
 pub use crate::cut::Cut;
 pub use crate::expected::{
     Asked, BadAsked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch, ResponseDigest,

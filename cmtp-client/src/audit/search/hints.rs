@@ -81,8 +81,8 @@ impl<'a> Hints<'a> {
 
     pub(super) fn learn(&mut self, index: u64, record: &Record) {
         let Entry { entry_type, time, .. } = record.entry;
-        let before = std::mem::replace(&mut self.last_time, time);
-        self.latest_time = self.latest_time.max(time);
+        let before = self.last_time;
+        self.reach(time);
         if entry_type == EntryType::OPENED
             && index > 0
             && self.filter.overlaps(before.min(time), time)
@@ -94,13 +94,26 @@ impl<'a> Hints<'a> {
         }
     }
 
+    /// Takes the time of the latest record, also of one that is skipped.
+    pub(super) fn reach(&mut self, time: u64) {
+        self.last_time = time;
+        self.latest_time = self.latest_time.max(time);
+    }
+
+    /// Returns filters for the requests that can still change the hints, although they do not match.
+    pub(super) fn wanted(&self) -> impl Iterator<Item = Filter> {
+        let user = self.filter.user.clone().filter(|user| !self.similar_users.contains(user));
+        let by_user = user.map(|user| Filter { user: Some(user), ..Filter::default() });
+        by_user.into_iter().chain(self.unseen_targets.clone())
+    }
+
     /// Takes each request in the period.
     pub(super) fn see(&mut self, request: &Request) {
         self.unseen_targets.take_if(|targets| targets.matches(request) == Some(true));
         if let Some(typed) = &self.filter.user
             && let Some(users) = request.user()
         {
-            let is_similar = |user: &&str| name_of(user).eq_ignore_ascii_case(name_of(typed));
+            let is_similar = |user: &&str| user_name(user).eq_ignore_ascii_case(user_name(typed));
             self.similar_users.extend(users.split(' ').filter(is_similar).map(str::to_owned));
         }
     }
@@ -150,7 +163,7 @@ impl<'a> Hints<'a> {
 }
 
 /// Returns `ada` for `corp/ada`.
-fn name_of(user: &str) -> &str {
+pub(crate) fn user_name(user: &str) -> &str {
     user.split_once('/').map_or(user, |(_source, name)| name)
 }
 

@@ -1,6 +1,6 @@
 //! One search through a journal, or through those of a fleet in the order of time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use cmtp_codec::journal::Commit;
 
@@ -10,6 +10,7 @@ use crate::audit::search::credentials::{CredentialSearch, UserCredentials};
 use crate::audit::search::filter::Filter;
 use crate::audit::search::hints::{Hint, Hints};
 use crate::audit::search::request::{Content, Request};
+use crate::audit::search::skip::Skipper;
 use crate::audit::search::unsearched::Unsearched;
 
 /// The commits of one node's journal, from its first entry.
@@ -28,6 +29,12 @@ pub trait CommitSource {
 
     /// Returns whether retention removed the entry at `index`.
     fn is_expired(&mut self, index: u64) -> bool;
+
+    /// Returns the journal, if the search may skip parts of it by the node's Bloom filters.
+    #[doc(hidden)]
+    fn skippable(&mut self) -> Option<&mut Journal> {
+        None
+    }
 }
 
 /// The receiver of a search's results, as they are found.
@@ -130,19 +137,25 @@ struct Pass<'a, S: CommitSource> {
 }
 
 /// The state of the search in one node's journal.
-struct NodeScan<'a, S> {
+struct NodeScan<'a, S: CommitSource> {
     source: S,
     /// The node's number, in a fleet.
     number: Option<u32>,
     /// The commit to read next, unless the journal has not been started.
-    next: Option<Box<Commit>>,
+    next: Option<Commit>,
+    /// The commits after that one that the source has returned, and then its end or its error.
+    ahead: VecDeque<Commit>,
+    end: Option<Result<(), S::Error>>,
     scan: Scan<'a>,
+    skipper: Option<Skipper<'a>>,
 }
 
 impl<S: CommitSource> Pass<'_, S> {
     /// Returns `false` if the listing has stopped the search early.
     fn run(&mut self, sources: Vec<S>) -> Result<bool, S::Error> {
-        let nodes = sources.into_iter().map(|it| NodeScan::new(it, self.filter));
+        // [DOR-38] Any call may have a credential of the user.
+        let may_skip = self.credentials.is_none();
+        let nodes = sources.into_iter().map(|it| NodeScan::new(it, self.filter, may_skip));
         let mut queue = BTreeMap::from_iter(nodes.map(|it| ((it.time(), it.number), Box::new(it))));
         while let Some((_, mut node)) = queue.pop_first() {
             if let Some(commit) = node.next.take() {
@@ -151,7 +164,7 @@ impl<S: CommitSource> Pass<'_, S> {
             if !self.listing.should_continue(&node.source)? {
                 return Ok(false);
             }
-            let next = node.source.next_commit()?;
+            let next = node.next_commit(&self.hints)?;
             if next.is_none()
                 && let Some(missing) = node.missing_entries()
             {
@@ -184,6 +197,9 @@ impl<S: CommitSource> Pass<'_, S> {
                 self.finish(&request, node.number);
             }
         }
+        if commit.pieces.is_empty() {
+            self.hints.reach(commit.time);
+        }
     }
 
     fn finish(&mut self, request: &Request, node: Option<u32>) {
@@ -208,11 +224,50 @@ impl<S: CommitSource> Pass<'_, S> {
 }
 
 impl<'a, S: CommitSource> NodeScan<'a, S> {
-    fn new(source: S, filter: &'a Filter) -> Self {
+    fn new(mut source: S, filter: &'a Filter, may_skip: bool) -> Self {
         let listed = source.journal().archive().and_then(|it| it.listed.as_ref());
         let number = listed.map(|it| it.certificate.number);
         let scan = Scan::new(filter, source.journal().has_keys());
-        Self { source, number, next: None, scan }
+        let skipper =
+            source.skippable().filter(|_| may_skip).and_then(|it| Skipper::new(filter, it));
+        Self { source, number, next: None, ahead: VecDeque::new(), end: None, scan, skipper }
+    }
+
+    fn next_commit(&mut self, hints: &Hints<'_>) -> Result<Option<Commit>, S::Error> {
+        if self.ahead.is_empty() && self.end.is_none() {
+            self.read_ahead(hints);
+        }
+        match self.ahead.pop_front() {
+            Some(commit) => Ok(Some(commit)),
+            None => self.end.take().transpose().map(|_| None),
+        }
+    }
+
+    /// Reads one commit, or several for a search on all cores. A fleet's many archives would need too much memory for that.
+    fn read_ahead(&mut self, hints: &Hints<'_>) {
+        let is_local = self.source.journal().archive().is_none();
+        let mut commits = Vec::new();
+        let mut bytes = 0;
+        while self.end.is_none()
+            && (commits.is_empty() || is_local && self.scan.wants_more(&commits, bytes))
+        {
+            if let Some((skipper, journal)) = self.skipper.as_mut().zip(self.source.skippable())
+                && let Some(needed) = skipper.skip(journal, hints)
+            {
+                commits.extend(needed);
+                break;
+            }
+            match self.source.next_commit() {
+                Ok(Some(commit)) => {
+                    self.skipper.iter_mut().for_each(|it| it.follow(&commit));
+                    bytes += commit.size();
+                    commits.push(*commit);
+                }
+                end => self.end = Some(end.map(drop)),
+            }
+        }
+        self.scan.search_ahead(&commits);
+        self.ahead = commits.into();
     }
 
     /// Returns the time of its next commit. A journal is started at the time of its certificate, so that

@@ -280,7 +280,7 @@ impl Request {
     }
 
     /// [DOR-40] Returns whether the API got a path that it may have taken for any other.
-    pub(super) fn has_opaque_path(&self) -> bool {
+    pub(crate) fn has_opaque_path(&self) -> bool {
         let path = self.origin().and_then(|origin| origin.literal(binding::HTTP_PATH));
         self.attribution.is_some()
             && self.links.iter().any(is_http_dispatch)

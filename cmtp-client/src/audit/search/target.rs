@@ -51,6 +51,11 @@ impl TargetPattern {
         self.elements.last().map(String::as_str).filter(|last| !last.starts_with('*'))
     }
 
+    /// Returns the elements that each of its targets has, apart from the opcode.
+    pub(crate) fn names(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.elements.iter().skip(1).map(String::as_str).filter(|it| !it.starts_with('*'))
+    }
+
     /// Whether the last element is `*`, which matches exactly one.
     pub(super) fn ends_with_any_element(&self) -> bool {
         self.elements.last().is_some_and(|last| last == "*")
@@ -123,6 +128,20 @@ pub(super) fn spellings(request: &Request) -> Vec<Fqmn> {
     let texts = request.target.as_deref().into_iter().chain(request.resolved());
     let targets = texts.filter_map(|text| Fqmn::parse_target(text).ok());
     targets.chain(readings(request).unwrap_or_default()).collect()
+}
+
+/// Returns each target with which a filter or a hint may compare a pattern.
+pub(crate) fn compared_targets(request: &Request) -> Vec<String> {
+    let mut all = spellings(request);
+    all.extend(request.batch().into_iter().map(|write| write.target));
+    if let Some(peer) = request.peer {
+        all.extend(Vec::from_iter(all.iter().filter_map(|it| forwarded(peer, it))));
+    }
+    let mut all = Vec::from_iter(all.iter().map(|it| it.target().to_owned()));
+    all.extend(request.target.clone());
+    all.sort_unstable();
+    all.dedup();
+    all
 }
 
 /// Returns the target with which a caller reaches `inner` at `peer`.

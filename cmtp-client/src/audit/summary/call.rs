@@ -1,10 +1,11 @@
 //! One call in a summary.
 
-use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser, is_always_secret};
+use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser, fold_case, is_always_secret};
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Body, Layer, Link};
 use cmtp_spec::{EntryFlags, FieldIndex, Opcode, Status, Step, binding};
 use cmtp_view::HttpRequest;
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::search::{Content, Direction, Names, Request, outcome};
@@ -82,7 +83,7 @@ pub struct Progress {
     pub request: BodySize,
     /// The response's body.
     pub response: BodySize,
-    /// The size of the records, in bytes.
+    /// The size of the records that are not erased, in bytes.
     pub stored_bytes: u64,
     last: LastEntry,
     /// The status of the serve layer.
@@ -149,6 +150,15 @@ impl CallRow {
         self.user().is_some_and(|all| all.split(' ').any(|it| it == id))
     }
 
+    /// Returns whether it is a look that has downloaded calls. The journal does not record which.
+    #[doc(hidden)]
+    pub fn is_download_look(&self) -> bool {
+        self.start.as_ref().filter(|it| it.api == binding::CONSOLE_API).is_some_and(|start| {
+            let (path, query) = start.path.split_once('?').unwrap_or((&start.path, ""));
+            path.ends_with("/proofs") || query.split('&').any(|it| it.starts_with("format=csv"))
+        })
+    }
+
     /// Returns whether the row has the message's last entry.
     pub const fn has_ended(&self) -> bool {
         self.progress.has_ended()
@@ -180,6 +190,27 @@ impl CallRow {
 }
 
 impl Start {
+    /// Returns the path that a list of all targets shows. A path alone does not say what was called.
+    #[doc(hidden)]
+    pub fn full_path(&self) -> String {
+        self.target.clone().unwrap_or_else(|| format!("{}{}", self.api, self.path))
+    }
+
+    /// Returns `text` in one case and without percent-encoding, for a comparison of paths.
+    #[doc(hidden)]
+    pub fn plain(text: &str) -> String {
+        fold_case(&percent_decode_str(text).decode_utf8_lossy())
+    }
+
+    /// Returns each text in which the console may find a typed word, besides the call's content.
+    pub(super) fn searched_texts(&self) -> impl Iterator<Item = String> {
+        let forms = |path: String| [self.api.clone() + &Self::plain(&path), path.replace('-', "")];
+        [self.path.clone(), self.full_path()]
+            .into_iter()
+            .flat_map(forms)
+            .chain([self.method.clone()])
+    }
+
     /// Like [`Self::of`], for the usual call through the node's own listener. The node has made that origin, so
     /// this need not check what other callers could forge. It then takes a third of the time.
     fn of_listener(links: &[Link], is_write: bool) -> Option<Self> {
@@ -282,12 +313,10 @@ impl Progress {
             flags: entry.flags.0,
             ends_message: entry.ends_message(),
         };
-        let mut progress = Self {
-            entries: vec![index],
-            stored_bytes: record.hidden.size() as u64,
-            last,
-            ..Self::default()
-        };
+        // Retention removes an erased ciphertext later, without a change to the summary's key.
+        let size = if record.hidden.keys.has_content() { record.hidden.size() } else { 0 };
+        let mut progress =
+            Self { entries: vec![index], stored_bytes: size as u64, last, ..Self::default() };
         progress.response.has_more = links.is_none();
         for layer in links.into_iter().flatten().filter_map(Link::layer) {
             match layer.step {

@@ -156,7 +156,7 @@ pub fn file_name(range: &Range<u64>) -> String {
     format!("{:020}-{}", range.start, range.end.saturating_sub(range.start))
 }
 
-fn range_of(name: &str) -> Option<Range<u64>> {
+pub(super) fn range_of(name: &str) -> Option<Range<u64>> {
     let (start, count) = name.split_once('-')?;
     let start: u64 = start.parse().ok()?;
     Some(start..start.checked_add(count.parse().ok().filter(|count| *count > 0)?)?)

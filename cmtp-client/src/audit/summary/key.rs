@@ -1,5 +1,7 @@
 //! The encryption of a summary's rows.
 
+use std::io::Read;
+
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{Context, SHA256};
 use cmtp_base::entropy;
@@ -42,6 +44,12 @@ impl SummaryKey {
         let nonce = Nonce::assume_unique_for_key(*nonce);
         postcard::from_bytes(self.finish()?.open_in_place(nonce, Aad::from(context), text).ok()?)
             .ok()
+    }
+
+    /// Returns whether `file` begins like a summary in this release's format.
+    pub fn has_magic(mut file: impl Read) -> bool {
+        let mut magic = [0; MAGIC.len()];
+        file.read_exact(&mut magic).is_ok() && magic == MAGIC
     }
 
     /// Returns whether `file` is a summary in another release's format.

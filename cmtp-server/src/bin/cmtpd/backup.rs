@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
-use cmtp_server::{ApiKeyFile, BackedUp, back_up};
+use cmtp_server::{ApiKeyFile, BackedUp, REPAIR_ADVICE, back_up};
 use serde_json::json;
 
 use crate::data::Data;
@@ -30,7 +30,8 @@ use crate::terminal::note;
 ///   cmtpd backup /mnt/backup/2026-12-18
 ///   cmtpd backup /mnt/backup/node --config /etc/cmtpd.toml
 ///
-/// Exit codes: 0 on success; 1 on failure, which leaves no partial copy; 2 for a usage error.
+/// Exit codes: 0 on success; 1 on failure, which leaves no partial copy, or if the finished backup has a
+/// damaged journal; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Backup {
@@ -64,6 +65,7 @@ impl Backup {
             is_running,
             may_be_behind,
             left_out,
+            damaged,
             ..
         } = backed_up?;
         if let Err(error) = ApiKeyFile::all_in_node(&directory) {
@@ -102,8 +104,15 @@ impl Backup {
             "entries": entries, "logged": logged, "bytes": bytes, "running": is_running,
             "last_entry": last_entry, "may_be_behind": may_be_behind,
             "not_copied": not_copied, "external_policies": external_policies,
+            "damaged": damaged,
         });
-        self.output.print(&json, lines.join("\n"))
+        self.output.print(&json, lines.join("\n"))?;
+        ensure!(
+            damaged.is_empty(),
+            "the backup was made, but it has the journal's damage: {}. Keep your older backups, {REPAIR_ADVICE}",
+            damaged.join("; ")
+        );
+        Ok(())
     }
 }
 

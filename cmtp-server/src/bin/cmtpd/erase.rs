@@ -1,10 +1,12 @@
 //! `cmtpd erase`.
 
+use std::cell::RefCell;
 use std::path::Path;
 
 use anyhow::ensure;
 use clap::{Arg, ArgGroup, Args};
 use cmtp_client::audit::search::Filter;
+use cmtp_client::program::Progress;
 use cmtp_client::{Answer, Request, text};
 use cmtp_codec::http::ApiName;
 use cmtp_codec::mesh::PeerList;
@@ -149,6 +151,7 @@ pub(crate) struct Erase {
 struct Command<'a> {
     data: &'a Path,
     root: &'a Root,
+    spinner: RefCell<Option<Progress>>,
 }
 
 impl Erase {
@@ -157,7 +160,7 @@ impl Erase {
         // Fails if there is no journal, instead of creating one.
         let (_, keys) = self.data.journal()?;
         let directory = self.data.directory()?;
-        let command = Command { data: &directory, root: &self.root };
+        let command = Command { data: &directory, root: &self.root, spinner: RefCell::default() };
         let erasure = Erasure::new(options, &directory, keys.public(), &command);
         if self.dry_run {
             return self.print_preview(erasure.preview()?);
@@ -224,6 +227,18 @@ impl Program for Command<'_> {
 
     fn notify(&self, notice: Notice<'_>) {
         note(notice);
+    }
+
+    fn reads(&self, entry: Option<u64>) {
+        let mut spinner = self.spinner.borrow_mut();
+        match entry {
+            None => *spinner = None,
+            Some(entry) if (entry + 1).is_multiple_of(ENTRIES_PER_UPDATE) => {
+                let spinner = spinner.get_or_insert_with(|| Progress::new(None));
+                spinner.update(entry, || format!("reading entry {entry}"));
+            }
+            Some(_) => {}
+        }
     }
 }
 
@@ -303,3 +318,5 @@ const REASON_MAX: usize = 200;
 const ENTRIES_SHOWN: usize = 20;
 /// Maximum lines in each list above the prompt. `--dry-run` shows all.
 pub(crate) const TARGETS_SHOWN: usize = 10;
+/// A journal with fewer entries is read without a spinner.
+const ENTRIES_PER_UPDATE: u64 = 256;

@@ -1,11 +1,14 @@
 //! `cmtpd journal`.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use cmtp_server::{
-    Degree, IndexCheck, JournalEntry, LOG, check_index, check_journal, marked_proof,
+    Degree, IndexCheck, JournalEntry, LOG, REPAIR_ADVICE, check_index, check_journal, marked_proof,
+    repair_journal,
 };
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
@@ -13,11 +16,12 @@ use serde_json::{Value, json};
 use crate::amounts::count;
 use crate::data::Data;
 use crate::output::{Output, print_json};
-use crate::terminal::{Stream, ignore_broken_pipe, write_out};
+use crate::owner;
+use crate::terminal::{Stream, ignore_broken_pipe, note, write_out};
 
 /// Check the node's journal and its index for damage.
 ///
-/// This changes nothing, and the node may be running. To read the journal, use `cmtp audit`.
+/// Without --repair, this changes nothing, and the node may be running. To read the journal, use `cmtp audit`.
 ///
 ///   cmtpd journal check
 ///
@@ -42,6 +46,7 @@ enum Command {
     ///
     ///   cmtpd journal check
     ///   cmtpd journal check --index-only
+    ///   cmtpd journal check --repair /mnt/backup/2026-12-18
     ///   cmtpd journal check --json | jq .entries
     #[command(verbatim_doc_comment)]
     Check {
@@ -50,6 +55,11 @@ enum Command {
         /// Check only the index, which takes seconds.
         #[arg(long)]
         index_only: bool,
+        /// First repair the damaged files of a stopped node. COPY is a backup, another member's data
+        /// directory, or s3://BUCKET/PREFIX. A damaged .entries file needs no copy. Erased calls stay erased.
+        #[arg(long, value_name = "COPY", conflicts_with = "index_only")]
+        #[expect(clippy::option_option, reason = "an option whose value is optional")]
+        repair: Option<Option<PathBuf>>,
         #[command(flatten)]
         output: Output,
     },
@@ -88,12 +98,29 @@ enum Command {
 impl Journal {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::Check { data, index_only: false, output } => check(&data, output),
-            Command::Check { data, index_only: true, output } => check_index_only(&data, output),
+            Command::Check { data, index_only: true, output, .. } => {
+                check_index_only(&data, output)
+            }
+            Command::Check { data, repair: None, output, .. } => check(&data, output),
+            Command::Check { data, repair: Some(copy), output, .. } => {
+                repair(&data, copy.as_deref())?;
+                check(&data, output)
+            }
             Command::List { data, output } => list(&data, output),
             Command::Export { index, data, output } => export(&data, index, output),
         }
     }
+}
+
+fn repair(data: &Data, copy: Option<&Path>) -> anyhow::Result<()> {
+    let (_, keys) = data.journal()?;
+    let copy = copy.map(owner::reach);
+    let rewritten = repair_journal(&data.directory()?, &keys, copy.as_deref())?;
+    rewritten.iter().for_each(|files| note(format_args!("repaired journal/{files}")));
+    if rewritten.is_empty() {
+        note(format_args!("nothing was repaired; if the check finds damage, try another copy"));
+    }
+    Ok(())
 }
 
 fn check(data: &Data, output: Output) -> anyhow::Result<()> {
@@ -134,10 +161,12 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
         lines.push("the end of the log is torn, as after a crash; the node discards that commit at its next start".into());
     }
     output.print(&json, [lines, faults].concat().join("\n"))?;
+    let files = BTreeSet::from_iter(check.faults.iter().map(|it| it.files.as_str()));
     ensure!(
         check.faults.is_empty(),
-        "{} invalid",
-        count(check.faults.len(), "entry is", "entries are")
+        "{} invalid, in {}; {REPAIR_ADVICE}",
+        count(check.faults.len(), "entry is", "entries are"),
+        Vec::from_iter(files).join(", ")
     );
     index.result()
 }
@@ -234,12 +263,13 @@ fn write_entry(out: &mut impl Write, item: &JournalEntry, output: Output) -> io:
 fn export(data: &Data, index: u64, output: Output) -> anyhow::Result<()> {
     let mut found = None;
     let (directory, keys) = data.journal()?;
-    check_journal(&directory, &keys.public(), |entry| {
+    let check = check_journal(&directory, &keys.public(), |entry| {
         if entry.index == index {
             found.clone_from(&entry.message);
         }
-    })?;
+    });
     let Some(mut message) = found else {
+        check?;
         anyhow::bail!(
             "entry {index} does not complete a readable message; find one with: cmtpd journal list"
         );

@@ -446,7 +446,7 @@ mod tests {
             index: Arc::clone(&index),
             derive_rows,
         };
-        let found = RecoveredJournal::recover(data, config.segment_bytes, &key.public()).unwrap();
+        let found = RecoveredJournal::recover(data, config.segment_bytes, &key).unwrap();
         let rows = Rows::new(Arc::clone(&index), &[7; 32]);
         let RecoveredState { erased, .. } =
             RecoveredState::read(&found, &rows, 0, FailOn::MissingKeys).unwrap();

@@ -1,12 +1,13 @@
 //! Retention: records expired messages in a note, destroys their keys, and reclaims their disk
 //! space. See `cmtp-spec/spec/17-journal.md`.
 //!
-//! No progress is stored. If a crash interrupts a sweep, the next sweep finds the remaining work.
+//! Only the segments that are done are stored, in the journal's catalog. If a crash interrupts a sweep, the next
+//! sweep finds the remaining work.
 
 mod space;
 mod sweep;
 
-use std::collections::HashSet;
+use std::convert::Infallible;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ use crate::clock::micros;
 use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
-use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
+use crate::storage::journal::{DestroyError, Draft, Journal, JournalError, REPAIR_ADVICE};
 use crate::storage::log::TransparencyLog;
 
 /// The background task that expires messages.
@@ -36,8 +37,6 @@ pub(crate) struct Retention {
     /// Maximum time to wait for the next checkpoint.
     checkpoint_timeout: Duration,
     state: State,
-    /// Files in which nothing is left to expire.
-    swept: HashSet<u64>,
     /// The time for which the current sweep has waited for other programs.
     waited: Duration,
 }
@@ -62,7 +61,6 @@ impl Retention {
             log,
             checkpoint_timeout: 2 * interval + POLL_INTERVAL,
             state,
-            swept: HashSet::new(),
             waited: Duration::ZERO,
         }
     }
@@ -85,10 +83,14 @@ impl Retention {
             report(failure.clone());
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
             if is_due && is_on {
-                failure = match self.sweep(settings, now, &report).await {
-                    Ok(()) => {
+                let swept = tokio::select! {
+                    swept = self.sweep(settings, now) => swept,
+                    never = warn_if_overdue(&report) => match never {},
+                };
+                failure = match swept {
+                    Ok(warning) => {
                         last = Some((settings, now));
-                        None
+                        warning
                     }
                     Err(error) => {
                         tracing::warn!(%error, "retention sweep failed; retrying");
@@ -116,21 +118,20 @@ impl Retention {
         SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
     }
 
+    /// Returns a warning if damage has kept some messages from expiring.
     async fn sweep(
         &mut self,
         settings: RetentionSettings,
         now: u64,
-        warn: &impl Fn(Option<String>),
-    ) -> Result<(), RetentionError> {
+    ) -> Result<Option<String>, RetentionError> {
         let mut sweep = Sweep::new(self.state.clone(), settings, now);
         let until = sweep.until();
-        let mut files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
-        files.retain(|first| !self.swept.contains(first));
+        let files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
         for first in files {
             let is_log = !self.journal.is_moved(first);
             // On a full disk, expiring the earlier files frees the space needed to move a log file.
             if is_log || sweep.is_note_full() {
-                self.expire(sweep.take(), warn).await?;
+                self.expire(sweep.take()).await?;
             }
             if is_log {
                 // [ERA-3] A quiet node may write to one log for years.
@@ -140,22 +141,25 @@ impl Retention {
                 .run_blocking(move |journal| sweep.read(journal, first).map(|()| sweep))
                 .await?;
         }
-        self.expire(sweep.take(), warn).await?;
-        self.swept.extend(sweep.space.swept);
-        Ok(())
+        self.expire(sweep.take()).await?;
+        let warning = sweep.lost_write().map(|damage| {
+            format!("old values and events do not expire, because {damage}; {REPAIR_ADVICE}")
+        });
+        self.run_blocking(move |journal| {
+            sweep.space.swept.into_iter().for_each(|first| journal.set_swept(first));
+            Ok(())
+        })
+        .await?;
+        Ok(warning)
     }
 
-    async fn expire(
-        &mut self,
-        due: Due,
-        warn: &impl Fn(Option<String>),
-    ) -> Result<(), RetentionError> {
+    async fn expire(&mut self, due: Due) -> Result<(), RetentionError> {
         let Due { expiry, mut rows, files, events } = due;
         let pieces: Vec<u64> = expiry.pieces.iter().cloned().flatten().collect();
         if pieces.is_empty() && files.is_empty() {
             return Ok(());
         }
-        let locked = self.lock_records(warn).await?;
+        let locked = self.lock_records().await?;
         if !pieces.is_empty() {
             let state_rows = self.state.rows().clone();
             let losses = self
@@ -184,19 +188,10 @@ impl Retention {
     }
 
     /// Waits until no other program reads the journal.
-    async fn lock_records(&mut self, warn: &impl Fn(Option<String>)) -> io::Result<File> {
-        let started = clock::now();
-        let mut has_warned = false;
+    async fn lock_records(&mut self) -> io::Result<File> {
         loop {
             if let Some(locked) = self.journal.lock_records()? {
-                if has_warned {
-                    warn(None);
-                }
                 return Ok(locked);
-            }
-            if !has_warned && clock::now().saturating_sub(started) >= HOUR {
-                warn(Some(HELD.to_owned()));
-                has_warned = true;
             }
             let paused = Instant::now();
             sleep(POLL_INTERVAL).await;
@@ -211,6 +206,16 @@ impl Retention {
     ) -> Result<T, RetentionError> {
         blocking(&self.journal, work).await?
     }
+}
+
+/// Warns once a sweep has run for an hour, whatever delays it.
+async fn warn_if_overdue(warn: &impl Fn(Option<String>)) -> Infallible {
+    let started = clock::now();
+    while clock::now().saturating_sub(started) < HOUR {
+        sleep(POLL_INTERVAL).await;
+    }
+    warn(Some(OVERDUE.to_owned()));
+    std::future::pending().await
 }
 
 fn read_clocks() -> ClockReading {
@@ -242,8 +247,8 @@ enum RetentionError {
     Unreadable { first: u64, source: io::Error },
 }
 
-const HELD: &str = "old calls do not expire, because an audit, a search or a backup has held the journal for over an hour; \
-                    end that command";
+const OVERDUE: &str = "old calls are overdue, because a run of retention has lasted over an hour; end any audit, export \
+                       or backup that reads the journal, and check the disk";
 /// One hour in microseconds.
 const HOUR: u64 = 3_600_000_000;
 /// Interval between checks of the clock, the settings and the lock.

@@ -19,8 +19,9 @@ impl NameWrites {
     /// Collects them in one pass over the journal.
     pub(crate) fn read(journal: &Journal) -> io::Result<Self> {
         let (mut entries, mut writes) = (Vec::new(), Self::default());
-        journal
-            .each_entry(|at, entry| entries.extend((entry.opcode == Opcode::RW).then_some(at)))?;
+        journal.each_entry(0, |at, entry| {
+            entries.extend((entry.opcode == Opcode::RW).then_some(at))
+        })?;
         journal.each_piece(&entries, |at, piece| {
             if let Some(record) = name_write(&piece) {
                 writes.0.entry(record.name.clone()).or_default().insert(at, record);

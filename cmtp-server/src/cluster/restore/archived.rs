@@ -127,7 +127,7 @@ pub(super) fn extend(
         return Err(unusable(archive, "the node has not signed its checkpoint"));
     }
     let (directory, node) = (staging.join(JOURNAL), archive.did);
-    finish_logs(&directory, &node).map_err(at(&directory))?;
+    finish_logs(&directory, &node, u64::MAX).map_err(at(&directory))?;
     let mut source = Journal::of_archive(archive.clone(), size);
     let (mut commits, mut bytes) = (Vec::new(), 0);
     loop {

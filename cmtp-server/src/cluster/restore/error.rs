@@ -1,7 +1,8 @@
 //! The errors of a restore.
 
-use std::io;
+use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::{io, iter};
 
 use cmtp_client::audit::AuditError;
 use cmtp_codec::PublicKey;
@@ -10,6 +11,7 @@ use crate::cluster::error::ClusterError;
 use crate::node::backup::BackupError;
 use crate::node_keys::{NodeKeysError, RotateError};
 use crate::storage::archive::UploadError;
+use crate::storage::files::is_full;
 use crate::storage::log::LogError;
 
 /// The reason why a restore failed.
@@ -58,7 +60,7 @@ pub enum RestoreError {
         source: io::Error,
     },
     /// The backup cannot be copied.
-    #[error("cannot copy the backup, which may be damaged: {0}")]
+    #[error("cannot copy the backup{}: {}", copy_cause(.0), .0)]
     Copy(#[from] BackupError),
     /// The archive cannot be read, or is damaged.
     #[error("can't restore from the archive: {0}")]
@@ -94,4 +96,14 @@ pub enum RestoreError {
 pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
     let path = path.to_owned();
     move |source| RestoreError::Io { path, source }
+}
+
+/// Returns the likely reason why a backup cannot be copied.
+fn copy_cause(error: &BackupError) -> &'static str {
+    let mut causes = iter::successors(error.source(), |&cause| cause.source());
+    if causes.any(|cause| cause.downcast_ref().is_some_and(is_full)) {
+        ", because the disk has no room for it beside the old data; enlarge the disk"
+    } else {
+        ", which may be damaged"
+    }
 }

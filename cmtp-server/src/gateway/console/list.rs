@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use cmtp_client::audit::summary::bloom::BloomQuery;
 use cmtp_client::door::Problem;
 use cmtp_view::value;
 use serde_json::{Value, json};
@@ -44,6 +45,9 @@ pub(super) async fn page(
     add_gaps(&mut page, look, &search, skipped);
     if look.selection.unsearched == Unsearched::Counted {
         page["unsearched_count"] = json!(skipped.unsearched);
+    }
+    if Instant::now() >= deadline && look.selection.scans_for_text() {
+        page["scan_reason"] = json!(BloomQuery::SCAN_REASON);
     }
     let (cursor, time) = worker::run_locally(&look.entry, move || search.cursor()).await??.unzip();
     page["cursor"] = json!(cursor.map(|it| it.to_string()));

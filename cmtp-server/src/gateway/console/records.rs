@@ -7,8 +7,9 @@ use std::sync::atomic::AtomicBool;
 
 use cmtp_client::audit::search::{Content, Filter, Scan};
 use cmtp_client::audit::summary::CallRow;
+use cmtp_client::audit::summary::bloom::SEARCHED_ENTRIES_MAX;
 use cmtp_codec::journal::{Commit, Record};
-use cmtp_view::SearchBudget;
+use cmtp_view::{SearchBudget, TextSearch};
 
 use crate::gateway::console::source::{ReadError, Source};
 
@@ -16,7 +17,7 @@ use crate::gateway::console::source::{ReadError, Source};
 pub(super) struct Records<'a> {
     row: &'a CallRow,
     source: &'a Source,
-    commits: &'a mut Commits,
+    cache: &'a mut ReadCache,
     budget: SearchBudget,
 }
 
@@ -29,24 +30,25 @@ pub(super) enum Verdict {
     Unsearched(String),
 }
 
-/// The commits that were read last, with their nodes. Many calls share one.
+/// The results of earlier calls' work that later calls can use.
 #[derive(Default)]
-pub(super) struct Commits(VecDeque<(Option<u32>, Arc<Commit>)>);
+pub(super) struct ReadCache {
+    /// The commits that were read last, with their nodes. Many calls share one.
+    commits: VecDeque<(Option<u32>, Arc<Commit>)>,
+    /// The compiled search for each text, and whether it ignores case.
+    texts: Vec<(String, bool, Option<TextSearch>)>,
+    is_ascending: bool,
+}
 
 impl<'a> Records<'a> {
     /// The entries of `row` must be in order. Once `is_stopped` is set, a search soon ends, with any verdict.
     pub(super) fn new(
         row: &'a CallRow,
         source: &'a Source,
-        commits: &'a mut Commits,
+        cache: &'a mut ReadCache,
         is_stopped: &Arc<AtomicBool>,
     ) -> Self {
-        Self {
-            row,
-            source,
-            commits,
-            budget: SearchBudget::new(DECODED_MAX, Arc::clone(is_stopped)),
-        }
+        Self { row, source, cache, budget: SearchBudget::new(DECODED_MAX, Arc::clone(is_stopped)) }
     }
 
     /// Applies `filter`, as `cmtp audit search` does.
@@ -66,15 +68,18 @@ impl<'a> Records<'a> {
         let entries = &self.row.progress.entries;
         let entries_max = searched_entries(filter.text.is_some());
         let mut scan = scan.within(self.budget.clone());
+        if let Some(text) = &filter.text {
+            scan = scan.reusing(self.cache.compiled(text, filter.ignore_case));
+        }
         let mut ended = None;
         let mut left = Some(SEARCHED_MAX);
         for &index in entries.iter().take(entries_max) {
-            let record = self.commits.record(self.source, index)?;
+            let record = self.cache.record(self.source, index)?;
             left = left.and_then(|left| left.checked_sub(record.hidden.size()));
             if left.is_none() && index != self.row.begin {
                 break;
             }
-            self.budget.add(READINGS * record.hidden.size());
+            self.budget.add_for_stored(record.hidden.size());
             ended = scan.push(index, record, || false);
         }
         let is_whole = ended.is_some() || left.is_some() && entries.len() <= entries_max;
@@ -106,18 +111,42 @@ impl Verdict {
     }
 }
 
-impl Commits {
+impl ReadCache {
+    /// Returns a cache for a pass in the order of the file, which reads the following commits too.
+    pub(super) fn ascending() -> Self {
+        Self { is_ascending: true, ..Self::default() }
+    }
+
     fn record(&mut self, source: &Source, index: u64) -> Result<&Record, ReadError> {
         let offset = |(node, commit): &(Option<u32>, Arc<Commit>)| {
             let offset = usize::try_from(index.checked_sub(commit.first)?).ok()?;
             (*node == source.node && offset < commit.pieces.len()).then_some(offset)
         };
-        if !self.0.iter().any(|it| offset(it).is_some()) {
-            let is_large = self.0.iter().map(|it| it.1.size()).sum::<usize>() > CACHED_BYTES;
-            self.0.truncate(if is_large { 0 } else { CACHED_COMMITS });
-            self.0.push_front((source.node, source.commit(index)?));
+        if !self.commits.iter().any(|it| offset(it).is_some()) {
+            if self.commits.iter().map(|it| it.1.size()).sum::<usize>() > CACHED_BYTES {
+                self.commits.clear();
+            }
+            if self.is_ascending {
+                for commit in source.commits_from(index, RANGE_BYTES) {
+                    self.commits.push_front((source.node, Arc::new(commit)));
+                }
+            } else {
+                self.commits.truncate(CACHED_COMMITS);
+            }
+            if !self.commits.iter().any(|it| offset(it).is_some()) {
+                self.commits.push_front((source.node, source.commit(index)?));
+            }
         }
-        self.0.iter().find_map(|it| it.1.pieces.get(offset(it)?)).ok_or_else(not_found)
+        self.commits.iter().find_map(|it| it.1.pieces.get(offset(it)?)).ok_or_else(not_found)
+    }
+
+    fn compiled(&mut self, text: &str, ignores_case: bool) -> &mut Option<TextSearch> {
+        let position = self.texts.iter().position(|it| it.0 == text && it.1 == ignores_case);
+        let position = position.unwrap_or_else(|| {
+            self.texts.push((text.to_owned(), ignores_case, None));
+            self.texts.len() - 1
+        });
+        &mut self.texts[position].2
     }
 }
 
@@ -132,10 +161,9 @@ pub(super) const fn searched_entries(is_for_text: bool) -> usize {
 
 /// The stored bytes of a call that are searched, which takes about a second.
 const SEARCHED_MAX: usize = 64 << 20;
-const SEARCHED_ENTRIES_MAX: usize = 16_384;
-/// The decoded bytes of a call that are searched, besides [`READINGS`] for each stored one.
+/// The decoded bytes of a call that are searched, besides an allowance for each stored one.
 const DECODED_MAX: usize = 64 << 20;
-/// A body without compression is searched as it is, and after each step that removes escapes.
-const READINGS: usize = 4;
 const CACHED_COMMITS: usize = 3;
 const CACHED_BYTES: usize = 1 << 20;
+/// The bytes that a pass in the order of the file reads at once.
+const RANGE_BYTES: usize = 64 << 10;

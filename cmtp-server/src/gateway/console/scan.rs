@@ -1,15 +1,17 @@
 //! A pass over one journal, from the newest call to the oldest. Everything here blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::time::Instant;
 
+use cmtp_client::audit::summary::bloom::BloomQuery;
 use cmtp_client::audit::summary::{CallRow, Progress};
 
+use crate::gateway::console::ahead::Decisions;
 use crate::gateway::console::cursor::Place;
-use crate::gateway::console::records::Commits;
+use crate::gateway::console::records::ReadCache;
 use crate::gateway::console::selection::{Found, Selection};
-use crate::gateway::console::source::{ReadError, Source};
+use crate::gateway::console::source::{Narrowed, ReadError, Source};
 use crate::storage::summaries::Block;
 
 /// A pass in progress. Calls are in the order of their first entries.
@@ -22,6 +24,9 @@ pub(super) struct Scan {
     /// The number of entries when the pass began. It ignores later ones.
     pub(super) entries: u64,
     window: Option<Window>,
+    ahead: Decisions,
+    /// It is made on first use.
+    query: Option<BloomQuery>,
 }
 
 /// The part of the journal that a pass has read.
@@ -33,11 +38,13 @@ struct Window {
     continued: BTreeMap<u64, Progress>,
     /// The end of the first block, and the time at which it was read.
     block: (u64, Instant),
+    /// See [`Narrowed::unsearched`].
+    unsearched: HashMap<u64, String>,
 }
 
 /// The result of [`Scan::advance`].
 pub(super) enum Advance {
-    /// It has read rows.
+    /// It has read rows, or decided on calls that it has not passed yet.
     Read,
     /// It has passed a call, and may have read its records.
     Passed { place: Place, has_read: bool },
@@ -47,7 +54,15 @@ impl Scan {
     /// Starts a pass over the calls that begin in `range`, none of which is later than `until`. It reads nothing.
     pub(super) fn new(source: Source, range: Range<u64>, until: u64) -> Self {
         let entries = source.entries();
-        Self { source, left: range.start..range.end.min(entries), until, entries, window: None }
+        Self {
+            source,
+            left: range.start..range.end.min(entries),
+            until,
+            entries,
+            window: None,
+            ahead: Decisions::default(),
+            query: None,
+        }
     }
 
     /// Returns a second pass over the calls that are left.
@@ -77,10 +92,10 @@ impl Scan {
         &mut self,
         selection: &Selection,
         end: Place,
-        commits: &mut Commits,
+        cache: &mut ReadCache,
         found: &mut Found,
     ) -> Result<Advance, ReadError> {
-        let Self { source, left, until, entries, window: Some(window) } = self else {
+        let Self { source, left, until, entries, window: Some(window), ahead, query } = self else {
             return self.start(selection, end).map(|()| Advance::Read);
         };
         if !window.calls.is_empty() && source.has_outdated(window.block.1) {
@@ -90,7 +105,21 @@ impl Scan {
             left.end = window.range.start;
             window.continued.split_off(&left.end);
             if left.start < left.end {
-                window.prepend(source.last_of(left.clone())?, left, selection);
+                let query = query.get_or_insert_with(|| selection.bloom_query());
+                let count = |erased| selection.count_erased(erased);
+                // The window has the progress in all later entries, which must not count twice.
+                let narrowed = match source.last_matching(left, left.end, query, count)? {
+                    Some(narrowed) => narrowed,
+                    None => source.last_of(left.clone())?.into(),
+                };
+                // In a fleet, the other nodes' later calls then come first.
+                *until = narrowed.until.min(*until);
+                let erased = narrowed.erased;
+                window.prepend(narrowed, left, selection);
+                if erased > 0 {
+                    found.skipped.erased += erased;
+                    left.end = window.range.start;
+                }
             }
             return Ok(Advance::Read);
         };
@@ -101,17 +130,27 @@ impl Scan {
             window.append(source.first_of(window.range.end..*entries)?, left.end, selection);
             return Ok(Advance::Read);
         }
+        if place < end && ahead.make(&window.calls, selection, source) {
+            return Ok(Advance::Read);
+        }
         left.end = if place.time < selection.since() { left.start } else { place.begin };
         *until = place.time;
         let Some(mut row) = window.calls.pop().filter(|_| place < end) else {
             return Ok(Advance::Passed { place: end, has_read: false });
         };
+        if let Some(decision) = ahead.take(row.begin) {
+            found.add(decision);
+            return Ok(Advance::Passed { place, has_read: false });
+        }
         if let Some(progress) =
             (!row.has_ended()).then(|| window.continued.remove(&row.begin)).flatten()
         {
             selection.add(&mut row.progress, progress);
         }
-        Ok(Advance::Passed { place, has_read: selection.decide(row, source, commits, found)? })
+        let gap = window.unsearched.remove(&row.begin);
+        let has_read = selection.decide(row, gap, source, cache, found)?;
+        ahead.reads += usize::from(has_read);
+        Ok(Advance::Passed { place, has_read })
     }
 
     /// Reads the first block.
@@ -121,14 +160,21 @@ impl Scan {
             self.until = end.time;
         }
         if !self.is_done() {
-            let block = self.source.around_end(self.left.clone())?;
+            let query = self.query.get_or_insert_with(|| selection.bloom_query());
+            let first =
+                match self.source.last_matching(&self.left, self.entries, query, |_| None)? {
+                    Some(narrowed) => narrowed,
+                    None => self.source.around_end(self.left.clone())?.into(),
+                };
+            let block = &first.block;
             let window = self.window.insert(Window {
                 range: block.range.clone(),
                 calls: Vec::new(),
                 continued: BTreeMap::new(),
                 block: (block.range.end, Instant::now()),
+                unsearched: HashMap::new(),
             });
-            window.prepend(block, &self.left, selection);
+            window.prepend(first, &self.left, selection);
         }
         Ok(())
     }
@@ -140,7 +186,9 @@ impl Scan {
 }
 
 impl Window {
-    fn prepend(&mut self, Block { range, rows }: Block, left: &Range<u64>, selection: &Selection) {
+    fn prepend(&mut self, narrowed: Narrowed, left: &Range<u64>, selection: &Selection) {
+        let Block { range, rows } = narrowed.block;
+        self.unsearched = narrowed.unsearched;
         self.range.start = range.start;
         self.block.0 = range.end;
         self.set_calls(rows.calls, left);

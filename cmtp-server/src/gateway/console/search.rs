@@ -10,7 +10,7 @@ use crate::gateway::console::cursor::{Cursor, Place};
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::look::Look;
 use crate::gateway::console::missing::{Absence, MissingNode};
-use crate::gateway::console::records::Commits;
+use crate::gateway::console::records::ReadCache;
 use crate::gateway::console::scan::{Advance, Scan};
 use crate::gateway::console::selection::{Found, Selection};
 use crate::gateway::console::source::{ReadError, Source, unreadable};
@@ -145,13 +145,13 @@ impl Search {
         let deadline = Instant::now() + STEP_TIME;
         let before = self.again();
         let mut found = Found::default();
-        let mut commits = Commits::default();
+        let mut cache = ReadCache::default();
         for count in 1_u64.. {
             if self.is_done() || found.calls.len() >= limit {
                 break;
             }
             // Reading the clock takes longer than deciding on a row.
-            let is_slow = self.advance(&mut commits, &mut found)? || count.is_multiple_of(64);
+            let is_slow = self.advance(&mut cache, &mut found)? || count.is_multiple_of(64);
             if is_slow && Instant::now() >= deadline {
                 break;
             }
@@ -165,10 +165,10 @@ impl Search {
     }
 
     /// Advances the scan with the newest call. Returns whether that may have blocked.
-    fn advance(&mut self, commits: &mut Commits, found: &mut Found) -> Result<bool, ReadError> {
+    fn advance(&mut self, cache: &mut ReadCache, found: &mut Found) -> Result<bool, ReadError> {
         let Some(scan) = self.scans.last_mut() else { return Ok(false) };
         let mut has_blocked = true;
-        match (scan.advance(&self.selection, self.end, commits, found), &self.fleet) {
+        match (scan.advance(&self.selection, self.end, cache, found), &self.fleet) {
             (Ok(Advance::Read), _) => {}
             (Ok(Advance::Passed { place, has_read }), _) => {
                 self.end = place;

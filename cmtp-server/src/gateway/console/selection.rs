@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use cmtp_client::audit::search::Filter;
+use cmtp_client::audit::summary::bloom::{BloomQuery, ErasedCalls, Fact};
 use cmtp_client::audit::summary::{CallRow, Progress, Sender};
 use cmtp_spec::{Status, binding};
 
 use crate::gateway::console::cursor::CallName;
-use crate::gateway::console::records::{Commits, Records, Verdict, searched_entries};
+use crate::gateway::console::records::{ReadCache, Records, Verdict, searched_entries};
 use crate::gateway::console::source::{ReadError, Source};
 use crate::gateway::console::tab::Tab;
 use crate::gateway::console::words;
@@ -102,6 +103,40 @@ impl Selection {
             && user.as_ref().is_none_or(may_be_of)
     }
 
+    /// [LOK-20] Returns conditions that each selected call meets.
+    pub(super) fn bloom_query(&self) -> BloomQuery {
+        if let Some(own) = &self.own {
+            // Otherwise the time of a search would reveal which texts other users' calls have.
+            let mut query = BloomQuery::default();
+            query.require(&[], &[Fact::Sender(&own.user)]);
+            return query;
+        }
+        let mut query = BloomQuery::of(&self.filter);
+        if let Some(Sender::Key(did)) = &self.caller {
+            query.require(&[], &[Fact::Sender(did)]);
+        }
+        query.require(&[], self.trace.as_ref().map(Fact::Trace).as_slice());
+        self.words.iter().for_each(|word| words::require(word, &mut query));
+        query
+    }
+
+    /// Returns whether it reads every call for a text that the Bloom filters can't rule out.
+    pub(super) fn scans_for_text(&self) -> bool {
+        (self.filter.text.is_some() || !self.words.is_empty()) && self.bloom_query().is_empty()
+    }
+
+    /// Returns how many of a range's `erased` calls [`Self::decide`] would count, unless that depends on their rows.
+    pub(super) fn count_erased(&self, erased: ErasedCalls) -> Option<u64> {
+        let Filter { since, until, status, id, writes, .. } = &self.filter;
+        if self.own.is_some() {
+            return Some(0);
+        }
+        let is_in_period = since.is_none_or(|it| it <= erased.first_time)
+            && until.is_none_or(|it| erased.last_time < it);
+        let count = if self.tab.api().is_some() { erased.for_apis } else { erased.all };
+        (is_in_period && status.is_none() && id.is_none() && !writes).then_some(count)
+    }
+
     /// Adds `more` to `progress`, but keeps only the entries that a search would read. A stream has no bound.
     pub(super) fn add(&self, progress: &mut Progress, more: Progress) {
         progress.add(more);
@@ -114,11 +149,14 @@ impl Selection {
 
     /// Adds a call to `found` if it is selected. `row` must have all of its progress so far. Returns whether
     /// it has read the call's records, and so has blocked.
+    ///
+    /// With a `gap`, the call fails [`Self::bloom_query`], and can't be fully searched for that reason.
     pub(super) fn decide(
         &self,
         mut row: CallRow,
+        gap: Option<String>,
         source: &Source,
-        commits: &mut Commits,
+        cache: &mut ReadCache,
         found: &mut Found,
     ) -> Result<bool, ReadError> {
         if !self.may_have(&row) {
@@ -131,20 +169,21 @@ impl Selection {
             return Ok(false);
         }
         let Some(rest) = self.filter.after_row(self.tab.api(), &row) else { return Ok(false) };
-        // Outside an API, a path alone does not say what was called.
         if let Some(start) = row.start.as_mut().filter(|_| self.tab.api().is_none()) {
-            start.path =
-                start.target.take().unwrap_or_else(|| format!("{}{}", start.api, start.path));
+            start.path = start.full_path();
+            start.target = None;
         }
         let is_only_word = self.words.len() == 1;
         let words = Vec::from_iter(
             self.words.iter().filter(|it| !words::is_in_row(it, &row, is_only_word)),
         );
-        let needs_records = rest.needs_keys().is_some() || !words.is_empty();
-        let mut verdict = Verdict::Match;
+        // `needs_keys` names the text last. If the row has passed all else, the call lacks a text.
+        let gap = gap.filter(|_| rest.needs_keys().map_or(!words.is_empty(), |it| it == "--text"));
+        let needs_records = gap.is_none() && (rest.needs_keys().is_some() || !words.is_empty());
+        let mut verdict = gap.map_or(Verdict::Match, Verdict::Unsearched);
         if needs_records {
             row.progress.entries.sort_unstable();
-            let mut records = Records::new(&row, source, commits, &self.is_stopped);
+            let mut records = Records::new(&row, source, cache, &self.is_stopped);
             if rest.needs_keys().is_some() {
                 verdict = records.apply(&rest)?;
             }
@@ -175,10 +214,9 @@ impl Selection {
         let (path, query) = start.path.split_once('?').unwrap_or((&start.path, ""));
         let has = |start: &str| query.split('&').any(|it| it.starts_with(start));
         let names_user = has("user=") || has("caller=") || path.split('/').nth(2) == Some("my");
-        let is_download = path.ends_with("/proofs") || has("format=csv");
         // Any other word may be in the calls of each user.
         let is_user = word.starts_with("did:") || !word.starts_with('/') && word.contains('/');
-        match is_download && !(names_user && is_user) {
+        match row.is_download_look() && !(names_user && is_user) {
             true => Verdict::Unsearched(
                 "the journal does not record which calls a download had".to_owned(),
             ),

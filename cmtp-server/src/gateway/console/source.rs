@@ -1,16 +1,20 @@
 //! One node's journal, on the disk or in the fleet's archive. Everything here blocks.
 
+use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cmtp_client::archive::ArchiveError;
+use cmtp_client::audit::summary::bloom::{BloomQuery, ErasedCalls};
 use cmtp_client::door::Problem;
 use cmtp_codec::journal::Commit;
+use cmtp_journal::Item;
 use parking_lot::Mutex;
 
-use crate::storage::summaries::{ArchivedSummaries, Block, Summaries};
+use crate::storage::journal::Check;
+use crate::storage::summaries::{ArchivedSummaries, Block, Probed, Summaries};
 
 /// A journal whose calls a look shows.
 #[derive(Clone)]
@@ -24,6 +28,17 @@ pub(super) struct Source {
 enum Store {
     Own(Summaries),
     Archive(Arc<Mutex<ArchivedSummaries>>),
+}
+
+/// The result of [`Source::last_matching`].
+pub(super) struct Narrowed {
+    pub(super) block: Block,
+    /// The number of erased calls that were left out. If there are any, the block has no calls.
+    pub(super) erased: u64,
+    /// A time that no call of the block's range exceeds.
+    pub(super) until: u64,
+    /// The calls that lack the text in all that can be read of them, by their first entry, with the reason.
+    pub(super) unsearched: HashMap<u64, String>,
 }
 
 /// The reason that a journal can't be read.
@@ -108,6 +123,37 @@ impl Source {
         })
     }
 
+    /// Like [`Self::around_end`], but without most calls that fail `query`. Returns `None` unless there is a filter
+    /// within the first `entries`. It may leave out erased calls too, if `count_erased` counts them.
+    pub(super) fn last_matching(
+        &self,
+        left: &Range<u64>,
+        entries: u64,
+        query: &mut BloomQuery,
+        count_erased: impl FnOnce(ErasedCalls) -> Option<u64>,
+    ) -> Result<Option<Narrowed>, ReadError> {
+        let Store::Own(summaries) = &self.store else { return Ok(None) };
+        let probed = (!query.is_empty()).then(|| summaries.probe(left.end - 1, entries, query));
+        let Some(Probed { range, header, groups }) = probed.flatten() else { return Ok(None) };
+        let until = header.time;
+        let unsearched = header.unsearched(&range, groups).map(|(at, why)| (at, why.to_owned()));
+        let unsearched = unsearched.collect();
+        // The next page may start within a range that has calls, or within any range in a fleet.
+        let is_whole = left.start <= range.start && left.end == range.end;
+        let can_count = is_whole && header.rows.calls.is_empty() && self.node.is_none();
+        let erased = match header.erased {
+            Some(erased) => can_count.then(|| count_erased(erased)).flatten(),
+            None => Some(0),
+        };
+        if let Some(erased) = erased.filter(|_| groups.is_empty()) {
+            let block = Block { range, rows: header.rows };
+            return Ok(Some(Narrowed { block, erased, until, unsearched }));
+        }
+        let mut block = summaries.load(range.clone())?;
+        block.rows.calls.retain(|row| header.must_decide(row, &range, groups));
+        Ok(Some(Narrowed { block, erased: 0, until, unsearched }))
+    }
+
     /// Returns the first rows of `range`, which must not be empty.
     pub(super) fn first_of(&self, range: Range<u64>) -> Result<Block, ReadError> {
         Ok(match &self.store {
@@ -120,11 +166,29 @@ impl Source {
         })
     }
 
+    /// Returns about `bytes` of commits from the entry `index` on, if they can be read at once.
+    pub(super) fn commits_from(&self, index: u64, bytes: usize) -> Vec<Commit> {
+        match &self.store {
+            Store::Own(it) => it.journal.commits_from(index, bytes),
+            Store::Archive(_) => Vec::new(),
+        }
+    }
+
     pub(super) fn commit(&self, index: u64) -> Result<Arc<Commit>, ReadError> {
         Ok(match &self.store {
-            Store::Own(it) => Arc::new(it.journal.commit(index)?),
+            Store::Own(it) => Arc::new(match it.journal.item(index, Check::Checksum)? {
+                Item::Commit(commit) => commit,
+                // [JRN-24] The search then lists the call as one that it could not search.
+                Item::Gap(gap) => gap.stand_in().ok_or_else(|| io::Error::from(gap.damage))?,
+            }),
             Store::Archive(it) => it.lock().commit(index)?,
         })
+    }
+}
+
+impl From<Block> for Narrowed {
+    fn from(block: Block) -> Self {
+        Self { block, erased: 0, until: u64::MAX, unsearched: HashMap::new() }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use cmtp_client::audit::summary::CallRow;
 
 use crate::gateway::console::cursor::Place;
-use crate::gateway::console::records::Commits;
+use crate::gateway::console::records::ReadCache;
 use crate::gateway::console::scan::Scan;
 use crate::gateway::console::selection::{Found, Selection};
 use crate::gateway::console::source::{ReadError, Source};
@@ -66,15 +66,15 @@ impl Tail {
             *self = self.again();
         }
         let mut found = Found::default();
-        let mut commits = Commits::default();
+        let mut cache = ReadCache::default();
         if let Some(scan) = self.ended.last_mut() {
-            scan.advance(&self.selection, Place::after(u64::MAX), &mut commits, &mut found)?;
+            scan.advance(&self.selection, Place::after(u64::MAX), &mut cache, &mut found)?;
             self.ended.pop_if(|scan| scan.is_done());
         } else {
             for row in self.next_rows()? {
                 let counted = found.skipped;
                 let is_open = !row.has_ended();
-                self.selection.decide(row, &self.source, &mut commits, &mut found)?;
+                self.selection.decide(row, None, &self.source, &mut cache, &mut found)?;
                 // It is counted when it ends.
                 if is_open {
                     found.skipped = counted;

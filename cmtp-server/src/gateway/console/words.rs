@@ -1,8 +1,8 @@
 //! The parameter `search`: text that was typed or pasted, as words that must all match.
 
-use cmtp_client::audit::summary::CallRow;
+use cmtp_client::audit::summary::bloom::{BloomQuery, Fact};
+use cmtp_client::audit::summary::{CallRow, Start};
 use cmtp_codec::http::fold_case;
-use percent_encoding::percent_decode_str;
 use uuid::Uuid;
 
 /// Splits `typed` at spaces, except within double quotes. It drops the punctuation between the values of JSON,
@@ -62,21 +62,35 @@ pub(super) fn is_in_row(word: &str, row: &CallRow, is_only_word: bool) -> bool {
     if !word.contains(['/', '?']) {
         return word == start.method && !is_only_word;
     }
-    let plain = |text: &str| fold_case(&percent_decode_str(text).decode_utf8_lossy());
-    let path = plain(&start.path);
-    let word = plain(word);
-    match word.strip_prefix("https://").or_else(|| word.strip_prefix("http://")) {
+    let path = Start::plain(&start.path);
+    let word = Start::plain(word);
+    match path_of_url(&word) {
         // The call's host is not in the row, so only a whole path is specific enough.
-        Some(url) => url.find('/').is_some_and(|at| url[at..] == path && path != "/"),
+        Some(whole) => whole == path && path.len() > 1,
         None => path.contains(&word) || format!("{}{path}", start.api).starts_with(&word),
     }
+}
+
+/// Adds to `query` that a call has `word`, in its content or as [`is_in_row`] finds it.
+pub(super) fn require(word: &str, query: &mut BloomQuery) {
+    let plain = Start::plain(word);
+    let digits = id_digits(word);
+    let path = word.contains(['/', '?']).then(|| path_of_url(&plain).unwrap_or(&plain));
+    let texts = Vec::from_iter([word].into_iter().chain(path).chain(digits.as_deref()));
+    query.require(&texts, &digits.as_deref().map(Fact::of_id).unwrap_or_default());
+}
+
+/// Returns the path of a URL, which may be empty. Returns `None` for any other text.
+fn path_of_url(text: &str) -> Option<&str> {
+    let url = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"))?;
+    Some(url.find('/').map_or("", |at| &url[at..]))
 }
 
 /// Returns the digits of a message ID, or of a part of one that is too long to match by chance.
 pub(super) fn id_digits(word: &str) -> Option<String> {
     let digits = word.replace('-', "").to_ascii_lowercase();
     let is_hexadecimal = digits.bytes().all(|it| it.is_ascii_hexdigit());
-    (is_hexadecimal && (ID_DIGITS_MIN..=32).contains(&digits.len())).then_some(digits)
+    (is_hexadecimal && (Fact::ID_DIGITS..=32).contains(&digits.len())).then_some(digits)
 }
 
 /// That of JSON, of a headline, and of text that a page has cut.
@@ -84,7 +98,6 @@ const PUNCTUATION: &str = "{}[],:→·…";
 /// Phones and word processors replace the first.
 const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 const WORDS_MAX: usize = 32;
-const ID_DIGITS_MIN: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -1,16 +1,14 @@
 //! Copies the journal's files while the node may be writing to them.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
-use std::thread::sleep;
-use std::time::Duration;
+use std::path::PathBuf;
 
-use bytes::Bytes;
-use cmtp_codec::journal::{Degree, Scanned, scan_and_repair};
+use cmtp_codec::journal::{Degree, Scanned};
 use cmtp_codec::{Entry, PublicKey};
+use cmtp_journal::WalFile;
+use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS, WAL, name};
 
 use crate::node::backup::files::copy_file;
 use crate::node::backup::tree::LogCopy;
@@ -34,15 +32,14 @@ impl JournalCopy<'_> {
     pub(super) fn all(&mut self) -> Result<u64, BackupError> {
         let (mut next, mut last) = (0, None);
         loop {
-            let files = self.files()?;
-            let first = match (files.range(next..).find(|first| Some(**first) != last), last) {
+            let first = match (self.file_from(next, last)?, last) {
                 (None, Some(_)) => return Ok(next),
-                (Some(&first), _) if first == next => first,
+                (Some(first), _) if first == next => first,
                 // The node appended to the last write-ahead log after it was read, then started
                 // another.
                 (Some(_), Some(last)) => last,
                 (found, None) => {
-                    let path = found.map_or(self.from.clone(), |first| self.path(*first, ENTRIES));
+                    let path = found.map_or(self.from.clone(), |first| self.path(first, ENTRIES));
                     return Err(JournalOpenError::Missing { path, next }.into());
                 }
             };
@@ -55,17 +52,14 @@ impl JournalCopy<'_> {
         }
     }
 
-    /// Returns the index of the first entry of each file.
-    fn files(&self) -> Result<BTreeSet<u64>, BackupError> {
-        let mut files = BTreeSet::new();
-        for entry in fs::read_dir(&self.from).map_err(at(&self.from))? {
-            let path = entry.map_err(at(&self.from))?.path();
-            let is_journal_file =
-                path.extension().is_some_and(|extension| extension == ENTRIES || extension == WAL);
-            let first = path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
-            files.extend(first.filter(|_| is_journal_file));
+    /// Returns the first entry of the next file that starts at `next` or later, other than `last`.
+    fn file_from(&self, next: u64, last: Option<u64>) -> Result<Option<u64>, BackupError> {
+        // A listing for each segment would take quadratic time.
+        if last != Some(next) && self.path(next, ENTRIES).exists() {
+            return Ok(Some(next));
         }
-        Ok(files)
+        let files = files::list(&self.from).map_err(at(&self.from))?;
+        Ok(files.into_keys().find(|first| *first >= next && Some(*first) != last))
     }
 
     /// Copies the segment or write-ahead log that starts at entry `first`. Returns the next entry's
@@ -108,7 +102,10 @@ impl JournalCopy<'_> {
 
     fn log(&mut self, first: u64) -> Result<u64, BackupError> {
         let path = self.path(first, WAL);
-        let (bytes, Scanned { commits, end, .. }) = self.read_log(first, &path)?;
+        let file = WalFile::read(&self.from, &self.node, first).map_err(at(&path))?;
+        let WalFile { bytes, scanned, .. } = file;
+        let damaged = |damage| JournalOpenError::Damaged { path: path.clone(), damage };
+        let Scanned { commits, end, .. } = scanned.map_err(damaged)?;
         let to = self.to.join(name(first, WAL));
         let write = || {
             let mut options = OpenOptions::new();
@@ -130,39 +127,10 @@ impl JournalCopy<'_> {
         Ok(next)
     }
 
-    fn read_log(&self, first: u64, path: &Path) -> Result<(Bytes, Scanned), BackupError> {
-        let mut attempts = 0;
-        loop {
-            let mut bytes = Bytes::from(fs::read(path).map_err(at(path))?);
-            // A log is renamed before it is reused. If it still has its name, the read was intact.
-            fs::metadata(path).map_err(at(path))?;
-            match scan_and_repair(&mut bytes, &self.node, first) {
-                Ok((scanned, _)) => return Ok((bytes, scanned)),
-                // A read that overlaps two commits can look like damage, so retry.
-                Err(_) if attempts < ATTEMPTS => attempts += 1,
-                Err(damage) => {
-                    let path = path.to_owned();
-                    return Err(JournalOpenError::Damaged { path, damage }.into());
-                }
-            }
-            sleep(RETRY_DELAY);
-        }
-    }
-
     fn path(&self, first: u64, extension: &str) -> PathBuf {
-        self.from.join(name(first, extension))
+        files::path(&self.from, first, extension)
     }
 }
 
-fn name(first: u64, extension: &str) -> String {
-    format!("{first:020}.{extension}")
-}
-
-/// Extensions of the journal's files.
-const WAL: &str = "wal";
-const ENTRIES: &str = "entries";
-const RECORDS: &str = "records";
-const KEYS: &str = "keys";
-/// Enough, because a node moves a log only once and writes a commit within one retry delay.
-const ATTEMPTS: usize = 8;
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// A node moves each log only once, so a retry finds it.
+const ATTEMPTS: usize = 3;

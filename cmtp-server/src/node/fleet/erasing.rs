@@ -8,13 +8,14 @@ use std::time::Duration;
 use cmtp_client::audit::{Journal, Next, RecordKeys};
 use cmtp_codec::journal::Degree;
 use cmtp_codec::{Digest, PublicKey};
+use cmtp_journal::Cause;
 use tokio::time::sleep;
 
 use crate::config::{Config, JOURNAL};
 use crate::node::Node;
 use crate::node::fleet::{Done, Found, Membership, Order, OrderSearch, open_erasures};
 use crate::node::own_thread::on_own_thread;
-use crate::storage::journal::Named;
+use crate::storage::journal::{Follower, Named};
 
 /// The messages that one order selects.
 #[derive(Clone, Default)]
@@ -23,6 +24,8 @@ struct Matches {
     selected: Vec<u64>,
     /// The last entries of those that could not be searched.
     unsearched: Vec<u64>,
+    /// The first damage, which may hide further ones.
+    damage: Option<String>,
 }
 
 impl Node {
@@ -69,13 +72,21 @@ impl Node {
         }
         let journal = self.data.join(JOURNAL);
         let did = fleet.own.did;
-        let found = on_own_thread(move || select(&journal, &orders, &did).map(|it| (orders, it)));
+        let follower = self.pipeline.ledger.journal.follow();
+        let found = on_own_thread(move || {
+            select(&journal, &follower, &orders, &did).map(|it| (orders, it))
+        });
         let (orders, found) = found.await?;
-        for ((id, order), Matches { selected, mut unsearched }) in
+        for ((id, order), Matches { selected, mut unsearched, damage }) in
             ready.iter().zip(orders).zip(found)
         {
             let mut messages = fleet.state.lock().attempted.remove(id).unwrap_or(0);
-            if let Err(error) = self.forget_messages(&selected, &mut messages).await {
+            let mut result = self.forget_messages(&selected, &mut messages).await;
+            // A repair may bring back calls that the order selects.
+            if let Some(damage) = damage {
+                result = result.and(Err(io::Error::other(damage)));
+            }
+            if let Err(error) = result {
                 fleet.state.lock().attempted.insert(*id, messages);
                 trouble = Err(error);
                 continue;
@@ -135,16 +146,26 @@ fn check_key_removed(config: &Config, order: &Order) -> io::Result<()> {
 }
 
 /// Returns the messages that each order selects in the journal of `node`.
-fn select(directory: &Path, orders: &[Order], node: &PublicKey) -> io::Result<Vec<Matches>> {
-    let mut journal = Journal::open(directory, RecordKeys::Beside).map_err(io::Error::other)?;
+fn select(
+    directory: &Path,
+    follower: &Follower,
+    orders: &[Order],
+    node: &PublicKey,
+) -> io::Result<Vec<Matches>> {
+    let journal = Journal::open(directory, RecordKeys::Beside).map_err(io::Error::other)?;
+    let mut journal = journal.past_damage();
     let filters = Vec::from_iter(orders.iter().map(|order| order.filter_at(node)));
     let mut searches =
         Vec::from_iter(orders.iter().zip(&filters).map(|(order, it)| OrderSearch::new(order, it)));
     let mut matches = vec![Matches::default(); orders.len()];
+    let mut lost_key = None;
     loop {
         match journal.read().map_err(io::Error::other)? {
             Next::Commit(commit) => {
                 for (index, record) in (commit.first..).zip(&commit.pieces) {
+                    if lost_key.is_none() && record.entry.is_of_message() {
+                        lost_key = follower.check_key(index, record).err();
+                    }
                     for (search, matches) in searches.iter_mut().zip(&mut matches) {
                         matches.add(search.push(index, record));
                     }
@@ -157,9 +178,12 @@ fn select(directory: &Path, orders: &[Order], node: &PublicKey) -> io::Result<Ve
             _ => {}
         }
     }
+    let damage = journal.damage().iter().find(|it| it.cause != Cause::Header);
+    let damage = damage.map(ToString::to_string).or_else(|| lost_key.map(|it| it.to_string()));
     // Their erasure fails, so the order waits until they have ended.
     for (search, matches) in searches.into_iter().zip(&mut matches) {
         matches.add(search.finish());
+        matches.damage.clone_from(&damage);
     }
     Ok(matches)
 }

@@ -171,8 +171,10 @@ impl Replica {
 
     fn compact(&self, first: u64) -> io::Result<()> {
         let (mut free, mut left) = (0, 0);
-        for commit in self.journal().commits_of(first)? {
-            for piece in commit?.pieces {
+        for item in self.journal().items_of(first)? {
+            // A rewrite would drop the damaged bytes, and with them the place of their commits.
+            let Ok(commit) = item?.into_commit() else { return Ok(()) };
+            for piece in commit.pieces {
                 let is_free = piece.hidden.keys == Hidden::EMPTIED.keys;
                 *if is_free { &mut free } else { &mut left } += ciphertext_size(&piece);
             }

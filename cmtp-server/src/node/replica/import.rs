@@ -20,13 +20,11 @@ impl Replica {
     pub(super) fn export_commits(&self, from: u64) -> io::Result<Export> {
         let (mut commits, mut encoded) = (Vec::new(), Vec::new());
         let (mut next, mut lacks_keys, end) = (from, false, self.journal().entries());
-        let history = self.storage.history();
+        let journal = self.journal().follow();
         while next < end && commits.len() < EXPORT_BYTES {
             let commit = self.storage.commit(next)?;
             // [CLU-37] The other member would derive no rows from such an entry.
-            (commit.first..)
-                .zip(&commit.pieces)
-                .try_for_each(|(at, it)| history.check_key(at, it))?;
+            journal.check_keys(&commit)?;
             commit.encode(&mut encoded);
             commits.extend_from_slice(&encoded);
             next = commit.first + commit.pieces.len() as u64;

@@ -233,6 +233,8 @@ impl Uploader {
         if commits.is_empty() {
             return Ok(());
         }
+        // [JRN-24] The archive has no copy of these keys that could replace a damaged one.
+        commits.iter().try_for_each(|commit| self.journal.check_keys(commit))?;
         for (index, record) in commits.iter().flat_map(|it| (it.first..).zip(&it.pieces)) {
             pending.add_note(index, record);
             let is_list = record.entry.entry_type == EntryType::KEYS;

@@ -1,14 +1,14 @@
-//! Positioned read of a single commit.
+//! Positioned read of a single commit of an open WAL file.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use cmtp_codec::journal::{ALIGN, PREFIX, body_length, framed, repair_commit};
+use cmtp_codec::journal::{PREFIX, body_length, framed, repair_commit};
 
-/// Reads the body of the commit at byte `at`. Also returns the offset of the next commit.
-pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
+/// Reads the body of the commit at byte `at`.
+pub(crate) fn read_body(file: &File, at: u64) -> io::Result<Bytes> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a journal commit is damaged");
     let mut prefix = [0; PREFIX];
     file.read_exact_at(&mut prefix, at)?;
@@ -21,7 +21,7 @@ pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(0)];
     file.read_exact_at(&mut bytes, at)?;
     let body = framed(&bytes, 0).ok_or_else(damaged)?;
-    Ok((Bytes::from(bytes).slice(body), at + size.next_multiple_of(ALIGN as u64)))
+    Ok(Bytes::from(bytes).slice(body))
 }
 
 /// [JRN-7] Reads the body of the commit at byte `at` of a WAL file, if that commit has one flipped bit.

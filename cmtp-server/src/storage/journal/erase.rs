@@ -38,7 +38,7 @@ impl Journal {
     /// Filters entries, in ascending order, to those with a key that `degree` destroys.
     pub(crate) fn with_keys(&self, entries: &[u64], degree: Degree) -> io::Result<Vec<u64>> {
         let mut keyed = Vec::new();
-        self.each_piece(entries, |index, piece| {
+        self.store.each_remaining_piece(entries, |index, piece| {
             let keys = piece.hidden.keys;
             if keys.has_content() || (degree == Degree::Forget && keys.has_cores()) {
                 keyed.push(index);
@@ -57,7 +57,7 @@ impl Journal {
         for (first, entries) in files {
             let (segment, _) = self.store.segment(first).ok_or(DestroyError::NotMoved)?;
             let destroyed = segment.destroy(&entries, degree);
-            self.store.erased();
+            self.store.filter_keys.erased(first..=entries.last().copied().unwrap_or(first));
             destroyed?;
         }
         Ok(())
@@ -73,9 +73,25 @@ impl Journal {
         }
     }
 
-    /// Calls `visit` for every entry and its index.
-    pub(crate) fn each_entry(&self, mut visit: impl FnMut(u64, Entry)) -> io::Result<()> {
-        self.store.each_entry(|index, bytes| {
+    /// Calls `visit` for every entry and its index, starting with the file that holds entry `from`.
+    pub(crate) fn each_entry(
+        &self,
+        from: u64,
+        mut visit: impl FnMut(u64, Entry),
+    ) -> io::Result<()> {
+        self.store
+            .files_from(from)
+            .into_iter()
+            .try_for_each(|first| self.each_entry_of(first, &mut visit))
+    }
+
+    /// Calls `visit` for every entry of the file that starts at entry `first`.
+    pub(super) fn each_entry_of(
+        &self,
+        first: u64,
+        mut visit: impl FnMut(u64, Entry),
+    ) -> io::Result<()> {
+        self.store.each_entry_of(first, |index, bytes| {
             if let Some(entry) = Entry::from_bytes(bytes) {
                 visit(index, entry);
             }

@@ -3,23 +3,34 @@
 use std::fs::{File, TryLockError};
 use std::io;
 
-use cmtp_codec::Entry;
-use cmtp_codec::journal::Commit;
-
 use crate::storage::files::is_full;
 use crate::storage::journal::Journal;
+use crate::storage::journal::store::Items;
 
 impl Journal {
-    /// Returns the first entry index of each file started at or before `time`, in ascending order.
+    /// Returns the first entry index of each file started at or before `time`, in ascending order,
+    /// unless nothing is left to expire in it.
     pub(crate) fn files_until(&self, time: u64) -> io::Result<Vec<u64>> {
-        let (follower, mut files) = (self.follow(), Vec::new());
-        for first in self.store.files_from(0) {
-            match follower.entries(first, 1)?.first().and_then(Entry::from_bytes) {
-                Some(entry) if entry.time <= time => files.push(first),
-                _ => break,
+        let mut files = self.store.files_from(0);
+        let around = self.store.catalog.entries_around(time);
+        let mut started = files.partition_point(|first| *first < around.start);
+        let mut end = files.partition_point(|first| *first < around.end);
+        while started < end {
+            let middle = started.midpoint(end);
+            // [JRN-8] Entry times do not decrease.
+            match self.store.time_from(files[middle])? {
+                Some(start) if start <= time => started = middle + 1,
+                _ => end = middle,
             }
         }
+        files.truncate(started);
+        files.retain(|first| !self.store.catalog.is_swept(*first));
         Ok(files)
+    }
+
+    /// Records that nothing is left to expire in the segment that starts at entry `first`.
+    pub(crate) fn set_swept(&self, first: u64) {
+        self.store.catalog.set_swept(first);
     }
 
     /// Returns whether the file has been moved from the WAL to a segment.
@@ -32,12 +43,9 @@ impl Journal {
         self.store.segment(entry).map(|(_, first)| first)
     }
 
-    /// Returns the commits of a segment.
-    pub(crate) fn commits_of(
-        &self,
-        first: u64,
-    ) -> io::Result<impl Iterator<Item = io::Result<Commit>> + use<>> {
-        self.store.commits_of(first, first)
+    /// Returns the commits and gaps of a segment.
+    pub(crate) fn items_of(&self, first: u64) -> io::Result<Items> {
+        self.store.items_of(first, first)
     }
 
     /// Locks auditors and backups out of the files until the returned file is dropped. Returns

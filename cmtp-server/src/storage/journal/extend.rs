@@ -1,22 +1,26 @@
-//! Adds commits to the files of a journal that is not open.
+//! Writes commits to the files of a journal that is not open.
 
+use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Commit, scan_and_repair};
+use cmtp_codec::journal::Commit;
+use cmtp_journal::WalFile;
+use cmtp_journal::files::{self, FileKind, WAL};
 
-use crate::storage::journal::{segment, wal};
+use crate::storage::journal::segment::{self, Segment};
 
-/// Turns every write-ahead log in `dir` into a segment, because no segment may follow the last log.
-pub(crate) fn finish_logs(dir: &Path, node: &PublicKey) -> io::Result<()> {
-    for file in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
-        let path = file.path();
-        let Some(first) = wal::first_of(&path, wal::WAL) else { continue };
-        let mut bytes = fs::read(&path)?.into();
-        let (scanned, _) = scan_and_repair(&mut bytes, node, first).map_err(io::Error::other)?;
-        append(dir, node, scanned.commits.into_iter().map(|(commit, _)| commit).collect())?;
-        fs::remove_file(path)?;
+/// Turns the write-ahead logs that start before the entry `end` into segments, because no segment may follow the
+/// last log.
+pub(crate) fn finish_logs(dir: &Path, node: &PublicKey, end: u64) -> io::Result<()> {
+    for (&first, &kind) in files::list(dir)?.range(..end) {
+        if kind == FileKind::Wal {
+            let scanned = WalFile::read(dir, node, first)?.scanned.map_err(io::Error::other)?;
+            append(dir, node, scanned.commits.into_iter().map(|(commit, _)| commit).collect())?;
+        }
+        remove_log(dir, first)?;
     }
     Ok(())
 }
@@ -25,4 +29,29 @@ pub(crate) fn finish_logs(dir: &Path, node: &PublicKey) -> io::Result<()> {
 pub(crate) fn append(dir: &Path, node: &PublicKey, commits: Vec<Commit>) -> io::Result<()> {
     let Some(first) = commits.first().map(|commit| commit.first) else { return Ok(()) };
     segment::write(dir, node, first, commits.into_iter().map(Ok)).map(drop)
+}
+
+/// Replaces the segment or the write-ahead log that starts at entry `first` by a segment of `commits`.
+pub(crate) fn replace(
+    dir: &Path,
+    node: &PublicKey,
+    first: u64,
+    commits: Vec<Commit>,
+) -> io::Result<()> {
+    finish_logs(dir, node, first)?;
+    append(dir, node, commits)?;
+    remove_log(dir, first)
+}
+
+/// Reads the keys of `entries` from the segment that starts at entry `first`.
+pub(crate) fn stored_keys(dir: &Path, first: u64, entries: Range<u64>) -> io::Result<Vec<u8>> {
+    Segment::new(dir, first).keys(entries)
+}
+
+fn remove_log(dir: &Path, first: u64) -> io::Result<()> {
+    let path = files::path(dir, first, WAL);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(&path)),
+    }
 }

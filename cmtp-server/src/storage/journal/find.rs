@@ -67,8 +67,8 @@ impl fmt::Display for Named {
 }
 
 impl Journal {
-    /// Finds messages, with one result for each name. Reads all entries twice, however many names
-    /// there are.
+    /// Finds messages, with one result for each name. Reads the entries from the oldest of them on twice,
+    /// however many names there are. For a message id, that is all entries.
     pub(crate) fn find_messages(
         &self,
         names: &[Named],
@@ -79,17 +79,30 @@ impl Journal {
 
     /// Collects every message that shares its id with a named one.
     fn candidates(&self, names: &HashSet<Named>) -> io::Result<Candidates> {
-        let (mut ids, mut found) = (HashSet::new(), Candidates::default());
-        self.each_entry(|index, entry| {
-            let is_named = names_of(index, &entry).iter().any(|name| names.contains(name));
-            if entry.is_of_message() {
-                ids.extend(is_named.then_some(entry.message_id));
-            } else if names.contains(&Named::Entry(index)) {
-                found.own.insert(index);
+        let mut found = Candidates::default();
+        let mut named = BTreeMap::new();
+        // Any older message may have the same id, so an id stays here.
+        let mut left = names.clone();
+        for first in self.store.files_from(0).into_iter().rev() {
+            self.each_entry_of(first, |index, entry| {
+                let is_named = names_of(index, &entry).iter().any(|name| names.contains(name));
+                if is_named && entry.is_of_message() {
+                    named.insert(index, entry.message_id);
+                    left.remove(&Named::Seal(entry.seal));
+                }
+                if is_named && left.remove(&Named::Entry(index)) && !entry.is_of_message() {
+                    found.own.insert(index);
+                }
+            })?;
+            if left.is_empty() {
+                break;
             }
-        })?;
+        }
+        let mut from = u64::MAX;
+        self.each_piece(&Vec::from_iter(named.keys().copied()), |_, it| from = from.min(it.begin))?;
+        let ids: HashSet<_> = named.into_values().collect();
         let mut entries = Vec::new();
-        self.each_entry(|index, entry| {
+        self.each_entry(from, |index, entry| {
             if !ids.contains(&entry.message_id) {
                 return;
             }

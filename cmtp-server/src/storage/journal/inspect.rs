@@ -1,18 +1,22 @@
 //! Verification of every commit and record of a journal, from outside the node.
 
+mod assembly;
+mod batches;
+
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use cmtp_base::hold_records;
+use cmtp_base::{hold_records, parallel};
 use cmtp_codec::journal::{
-    Commit, Degree, EncryptionKeys, Erasure, Expired, Expiry, Hidden, MessageReader, Record,
-    RecordError, Sealers,
+    Commit, Degree, EncryptionKeys, Erasure, Expired, Expiry, Hidden, Record, RecordError,
 };
-use cmtp_codec::log::log_origin;
-use cmtp_codec::{Digest, Entry, KnownStatements, Message, PublicKey, ReceiptError};
+use cmtp_codec::{Digest, Entry, Message, PublicKey, ReceiptError};
+use cmtp_journal::{DamagedFile, Gap, Item, KeySource, Reader, files};
 use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
 
-use crate::storage::journal::scan::JournalWalk;
+pub(crate) use crate::storage::journal::inspect::assembly::Layers;
+use crate::storage::journal::inspect::assembly::{Assembly, Decoded};
+use crate::storage::journal::inspect::batches::{Batches, Signed};
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
 /// One entry, as reported by [`check_journal`].
@@ -29,6 +33,8 @@ pub struct JournalEntry {
     pub message: Option<Message>,
     /// The degree to which the message was erased.
     pub erased: Option<Degree>,
+    /// Whether its commit is damaged, so that it may not be the real entry.
+    is_lost: bool,
 }
 
 /// A verification failure in a journal.
@@ -40,6 +46,14 @@ pub struct JournalFault {
     pub index: u64,
     /// The kind of failure.
     pub what: JournalFaultKind,
+    /// A pattern for the names of the files that have the entry.
+    pub files: String,
+}
+
+impl JournalFault {
+    pub(crate) const fn new(index: u64, what: JournalFaultKind) -> Self {
+        Self { index, what, files: String::new() }
+    }
 }
 
 /// The reason that an entry failed verification.
@@ -67,6 +81,9 @@ pub enum JournalFaultKind {
     /// The first entry of the message is missing.
     #[error("the entry refers to a first entry at which no message starts")]
     NoBeginning,
+    /// The entry's commit can't be read.
+    #[error("{0}")]
+    Damaged(&'static str),
 }
 
 /// The result of [`check_journal`].
@@ -86,33 +103,96 @@ pub struct JournalCheck {
     pub pending: u64,
     /// Verification failures, in the order found.
     pub faults: Vec<JournalFault>,
+    /// The files with commits that can't be read.
+    pub(crate) damaged: Vec<DamagedFile>,
 }
 
 /// Verifies the whole journal of `node` in `dir`, and calls `visit` for each entry. Changes
 /// nothing.
 ///
 /// # Errors
-/// [`JournalOpenError`] if a file cannot be read or has lost durable data.
+/// [`JournalOpenError`] if a file cannot be read or has lost durable data. In the latter case, all other
+/// entries have been visited.
 pub fn check_journal(
     dir: &Path,
     node: &PublicKey,
     mut visit: impl FnMut(&JournalEntry),
 ) -> Result<JournalCheck, JournalOpenError> {
+    let check = inspect(
+        dir,
+        node,
+        &Scope::default(),
+        |_| (),
+        |entry, ()| {
+            if !entry.is_lost {
+                visit(entry);
+            }
+        },
+    )?;
+    match check.damaged.first() {
+        Some(damage) => Err(JournalOpenError::of_damage(dir, damage.clone())),
+        None => Ok(check),
+    }
+}
+
+/// The options of [`inspect`].
+#[derive(Default)]
+pub(crate) struct Scope<'a> {
+    /// Keys that are accepted besides those of the journal's key lists, which may be damaged.
+    pub(crate) known_sealers: &'a [PublicKey],
+    /// Messages that begin before this time are not read, and most of their entries are not visited.
+    pub(crate) since: u64,
+    pub(crate) layers: Layers,
+}
+
+/// Like [`check_journal`], but damage is no error, and a damaged entry is visited without its message.
+///
+/// `prepare` runs on all cores. `visit` gets its results in the order of the entries.
+pub(crate) fn inspect<T: Send>(
+    dir: &Path,
+    node: &PublicKey,
+    scope: &Scope<'_>,
+    prepare: impl Fn(&JournalEntry) -> T + Sync,
+    mut visit: impl FnMut(&JournalEntry, T),
+) -> Result<JournalCheck, JournalOpenError> {
     let _held = hold_records(dir);
     let mut check = JournalCheck::default();
-    let (mut state, mut sealers) = (CheckState::default(), Sealers::new(*node));
-    let mut walk = JournalWalk::new(dir, node);
-    let mut log = 0;
-    check.report = walk.all(|commit| {
-        log = commit.opened_log().unwrap_or(log);
-        sealers.take(commit);
-        let keys = sealers.at(commit.time);
-        check.commit(commit, &keys, &log_origin(node, log), &mut state, &mut visit);
-    })?;
+    let mut state = CheckState { layers: scope.layers, ..CheckState::default() };
+    let mut batches = Batches::new(dir, *node, scope);
+    while let Some(batch) = batches.next()? {
+        let decoded = parallel::map(&batch, |it| it.decode(scope));
+        for (Signed { item, sealers, .. }, decoded) in batch.into_iter().zip(decoded) {
+            match item {
+                Item::Gap(gap) => check.gap(&gap, &mut state),
+                Item::Commit(commit) if commit.time < scope.since => {
+                    let pieces = (commit.first..).zip(&commit.pieces);
+                    state.entries.extend(pieces.map(|(index, it)| JournalEntry::unread(index, it)));
+                }
+                Item::Commit(commit) => {
+                    state.first.get_or_insert(if scope.since == 0 { 0 } else { commit.first });
+                    check.commit(&commit, &sealers, decoded, &mut state);
+                    check.report.commits += 1;
+                }
+            }
+        }
+        let prepared = parallel::map(&state.entries, &prepare);
+        state.entries.drain(..).zip(prepared).for_each(|(entry, it)| visit(&entry, it));
+    }
+    let reader = batches.reader;
+    check.report.entries = reader.next_index();
+    check.report.torn = reader.is_torn();
+    check.report.flipped_bits = reader.flipped_bits();
     check.open = state.unfinished.len() as u64;
     let left = check.erasures(state);
-    if !left.is_empty() {
-        check.pending(left, JournalWalk::new(dir, node))?;
+    // Otherwise the notes may be those of earlier messages.
+    if !left.is_empty() && scope.since == 0 {
+        check.pending(left, Reader::new(dir, *node, KeySource::Segment))?;
+    }
+    if !check.faults.is_empty() {
+        let listed = files::list(dir).unwrap_or_default();
+        for fault in &mut check.faults {
+            fault.files = files::pattern_of(&listed, fault.index).unwrap_or_default();
+        }
     }
     Ok(check)
 }
@@ -120,6 +200,11 @@ pub fn check_journal(
 /// State carried from earlier entries to later ones.
 #[derive(Default)]
 struct CheckState {
+    layers: Layers,
+    /// The entries that have not been visited yet.
+    entries: Vec<JournalEntry>,
+    /// The first entry that was verified.
+    first: Option<u64>,
     unfinished: BTreeMap<u64, UnfinishedMessage>,
     /// The last entry and erasure degree of each message whose keys are destroyed, by seal hash F.
     erased: HashMap<Digest, (u64, Degree)>,
@@ -129,39 +214,46 @@ struct CheckState {
 }
 
 struct UnfinishedMessage {
-    reader: MessageReader,
+    assembly: Assembly,
     /// The newest of its entries whose keys are destroyed, and the degree of erasure.
     erased: Option<(u64, Degree)>,
 }
 
 impl JournalCheck {
+    /// Gives up on the messages that have a piece in `gap`.
+    fn gap(&mut self, gap: &Gap, state: &mut CheckState) {
+        gap.damage.add_to(&mut self.damaged);
+        let Some(commit) = gap.stand_in() else { return };
+        let what = JournalFaultKind::Damaged(gap.damage.cause.as_str());
+        self.faults.push(JournalFault::new(commit.first, what));
+        for (index, piece) in (commit.first..).zip(&commit.pieces) {
+            state.unfinished.remove(&piece.begin);
+            state
+                .entries
+                .push(JournalEntry { is_lost: true, ..JournalEntry::unread(index, piece) });
+        }
+    }
+
     fn commit(
         &mut self,
         commit: &Commit,
         sealers: &[PublicKey],
-        log_origin: &str,
+        decoded: Vec<Decoded>,
         state: &mut CheckState,
-        visit: &mut impl FnMut(&JournalEntry),
     ) {
-        let known = KnownStatements::default();
-        for ((index, piece), receipt) in
-            (commit.first..).zip(&commit.pieces).zip(commit.receipts(log_origin))
-        {
+        for ((index, piece), mut decoded) in (commit.first..).zip(&commit.pieces).zip(decoded) {
             let (entry, begin) = (piece.entry, piece.begin);
-            let mut fault = |what| self.faults.push(JournalFault { index, what });
-            let mut reported = JournalEntry { index, entry, begin, message: None, erased: None };
-            let verified = sealers.iter().map(|key| receipt.verify_knowing(key, &entry, &known));
-            match verified.reduce(Result::or) {
-                Some(Ok(())) => {}
-                Some(Err(error)) => fault(error.into()),
-                None => fault(JournalFaultKind::NoKey),
-            }
-            if entry.is_of_message() {
+            let mut fault = |what| self.faults.push(JournalFault::new(index, what));
+            let mut reported = JournalEntry::unread(index, piece);
+            decoded.fault.take().into_iter().for_each(&mut fault);
+            if entry.is_of_message() && Some(begin) < state.first {
+                // It began before the period.
+            } else if entry.is_of_message() {
                 reported.erased = destroyed(&piece.hidden.keys);
                 let message = match state.unfinished.remove(&begin) {
                     Some(message) => Some(message),
                     None if begin == index => Some(UnfinishedMessage {
-                        reader: MessageReader::new(Vec::new()),
+                        assembly: Assembly::new(state.layers),
                         erased: None,
                     }),
                     None => None,
@@ -171,8 +263,7 @@ impl JournalCheck {
                     Some(mut message) => {
                         let newest = reported.erased.map(|degree| (index, degree));
                         message.erased = greater(message.erased, newest);
-                        message.reader.sealed_by(sealers.to_vec());
-                        match message.reader.push_left(piece, receipt) {
+                        match message.assembly.push(piece, decoded, sealers) {
                             Err(error) => fault(error.into()),
                             Ok(()) if entry.ends_message() => {
                                 if piece.hidden == Hidden::EMPTIED {
@@ -181,7 +272,7 @@ impl JournalCheck {
                                 } else if let Some((_, degree)) = message.erased {
                                     state.erased.insert(entry.seal, (index, degree));
                                 }
-                                reported.message = message.reader.into_message();
+                                reported.message = message.assembly.into_message();
                                 self.messages += u64::from(reported.message.is_some());
                             }
                             Ok(()) => {
@@ -202,7 +293,7 @@ impl JournalCheck {
                 let noted = state.noted.entry(entry.seal).or_insert((index, degree));
                 *noted = (index, degree.max(noted.1));
             }
-            visit(&reported);
+            state.entries.push(reported);
         }
     }
 
@@ -221,7 +312,7 @@ impl JournalCheck {
         let open = state.unfinished.into_values().filter_map(|message| message.erased);
         destroyed.extend(open.map(|(index, _)| index));
         destroyed.sort_unstable();
-        let fault = |index| JournalFault { index, what: JournalFaultKind::Destroyed };
+        let fault = |index| JournalFault::new(index, JournalFaultKind::Destroyed);
         self.faults.extend(destroyed.into_iter().map(fault));
         self.erased += state.erased.len() as u64;
         state.noted.retain(|seal, (_, noted)| {
@@ -234,19 +325,19 @@ impl JournalCheck {
     fn pending(
         &mut self,
         mut left: HashMap<Digest, (u64, Degree)>,
-        mut walk: JournalWalk<'_>,
+        mut reader: Reader,
     ) -> Result<(), JournalOpenError> {
-        walk.all(|commit| {
-            for piece in &commit.pieces {
+        while let Some(item) = reader.next_item()? {
+            for piece in item.into_commit().iter().flat_map(|it| &it.pieces) {
                 let ends = piece.entry.is_of_message() && piece.entry.ends_message();
                 if ends && left.remove(&piece.entry.seal).is_some() {
                     self.pending += 1;
                 }
             }
-        })?;
+        }
         let mut indexes: Vec<u64> = left.into_values().map(|(index, _)| index).collect();
         indexes.sort_unstable();
-        let fault = |index| JournalFault { index, what: JournalFaultKind::NoMessage };
+        let fault = |index| JournalFault::new(index, JournalFaultKind::NoMessage);
         self.faults.extend(indexes.into_iter().map(fault));
         Ok(())
     }
@@ -279,6 +370,10 @@ fn is_readable(piece: &Record) -> bool {
 }
 
 impl JournalEntry {
+    const fn unread(index: u64, &Record { entry, begin, .. }: &Record) -> Self {
+        Self { index, entry, begin, message: None, erased: None, is_lost: false }
+    }
+
     /// Returns whether this is the last entry of a write that was executed.
     pub fn is_executed_write(&self) -> bool {
         let has = |flag: EntryFlags| self.entry.flags.0 & flag.0 != 0;

@@ -9,7 +9,7 @@ use crate::storage::files::private;
 use crate::storage::journal::JournalOpenError;
 
 /// Takes the exclusive lock that lets only one node at a time write to a journal.
-pub(super) fn lock(dir: &Path) -> Result<File, JournalOpenError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, JournalOpenError> {
     let io = |path: &Path, source| JournalOpenError::Io { path: path.to_owned(), source };
     fs::create_dir_all(dir).map_err(|source| io(dir, source))?;
     let path = dir.join(LOCK);

@@ -1,8 +1,8 @@
 //! The mover thread: moves finished WAL files to segments in the background, and prepares spare WAL
-//! files.
+//! files. When it has nothing else to do, it completes the catalog.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cmtp_base::files::sync_parent;
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Commit, HEADER};
+use cmtp_journal::files;
 use cmtp_spec::JournalMode;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -19,7 +19,7 @@ use crate::storage::files::is_full;
 use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::segment::{self, Segment};
 use crate::storage::journal::store::JournalStore;
-use crate::storage::journal::wal::{self, OldFile, Spare};
+use crate::storage::journal::wal::{OldFile, Spare};
 
 /// A background task for the mover.
 pub(crate) enum MoverTask {
@@ -49,7 +49,15 @@ impl Mover {
         let thread = thread::spawn(move || {
             let (mut queued, mut waiters) = (Vec::<u64>::new(), Vec::new());
             loop {
-                let task = if queued.is_empty() {
+                let task = if queued.is_empty()
+                    && let Some(first) = self.store.catalog.take_missing()
+                {
+                    self.store.update_catalog(first);
+                    match tasks.recv_timeout(Duration::ZERO) {
+                        Err(RecvTimeoutError::Timeout) => continue,
+                        task => task,
+                    }
+                } else if queued.is_empty() {
                     tasks.recv().map_err(|_writer_exited| RecvTimeoutError::Disconnected)
                 } else {
                     tasks.recv_timeout(RETRY_INTERVAL)
@@ -105,42 +113,27 @@ impl Mover {
     }
 
     fn move_wal(&self, first: u64, is_awaited: bool) -> io::Result<()> {
-        let path = wal::path(&self.dir, first, wal::WAL);
+        let path = files::path(&self.dir, first, files::WAL);
         // [ERA-3] Overwrite the old file if keys in it are waiting to be destroyed, as for any file
         // with commits of mode `wal`.
         let mut mode = if is_awaited { JournalMode::WAL } else { JournalMode::ASYNC };
-        let commits = self.store.commits_of(first, first)?;
-        let commits = commits.map(|commit| commit.inspect(|commit| mode = mode.max(commit.mode)));
+        let commits = self.store.items_of(first, first)?.map(|item| {
+            let commit = item?.into_commit()?;
+            mode = mode.max(commit.mode);
+            Ok(commit)
+        });
         let offsets = segment::write(&self.dir, &self.node, first, commits)?;
-        let segment = Segment::open(&self.dir, &self.node, first)?;
+        let segment = Segment::new(&self.dir, first);
         let commit_bytes = segment.size()? / offsets.commits.len().max(1) as u64;
         self.store.add_segment(first, segment, offsets.summary());
         self.make_spare(Some(OldFile { path: &path, commit_bytes }), mode);
+        self.store.update_catalog(first);
         match std::fs::remove_file(&path) {
             // The file became the spare.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| sync_parent(&path)),
         }
     }
-}
-
-/// Opens a segment and calls `visit` for each commit. Also returns each commit's first entry index
-/// and byte offset.
-pub(crate) fn open_segment(
-    dir: &Path,
-    node: &PublicKey,
-    first: u64,
-    mut visit: impl FnMut(&Commit),
-) -> io::Result<(Segment, Vec<(u64, u64)>)> {
-    let segment = Segment::open(dir, node, first)?;
-    let (mut commits, mut at, size) = (Vec::new(), HEADER as u64, segment.size()?);
-    while at < size {
-        let (commit, next) = segment.read(at)?;
-        commits.push((commit.first, at));
-        visit(&commit);
-        at = next;
-    }
-    Ok((segment, commits))
 }
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -151,7 +144,10 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::MetadataExt;
 
+    use cmtp_codec::journal::HEADER;
+
     use super::*;
+    use crate::node_keys::NodeKeys;
 
     #[test]
     fn a_reused_spare_is_allocated_and_zeroed() {
@@ -182,7 +178,7 @@ mod tests {
         let mover = Mover {
             dir: dir.path().to_owned(),
             node: PublicKey([1; 32]),
-            store: Arc::default(),
+            store: Arc::new(JournalStore::new(dir.path(), &NodeKeys::from_seed(&[1; 32]).unwrap())),
             segment_bytes: size,
             spare: Arc::default(),
             reserve: Reserve::new(dir.path().to_owned(), size),
@@ -195,7 +191,7 @@ mod tests {
             // the next one.
             let taken = mover.spare.lock().take().unwrap();
             mover.make_spare(reused, JournalMode::WAL);
-            let path = wal::path(&mover.dir, 7, wal::WAL);
+            let path = files::path(&mover.dir, 7, files::WAL);
             let log = taken.begin(&path, &mover.node, 7).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&log, b"acknowledged", 100).unwrap();
             assert_eq!(&fs::read(&path).unwrap()[100..112], b"acknowledged");

@@ -5,10 +5,11 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 use cmtp_codec::Digest;
 use cmtp_codec::journal::Commit;
+use cmtp_journal::Gap;
+use cmtp_journal::offsets::{HEAD, ROW, words};
 
 /// The offsets of a file's commits, and the metadata needed before they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,30 +52,11 @@ impl SegmentSummary {
     }
 }
 
-/// Searches an offsets file for the commit that holds entry `index`, and returns its byte offset.
-/// The file is not verified and may be damaged.
-pub(crate) fn find(file: &File, index: u64) -> io::Result<u64> {
-    let [.., commits] = words::<4>(file, 0)?;
-    let row = |number: u64| words::<2>(file, number.saturating_mul(ROW).saturating_add(HEAD));
-    let (mut from, mut to) = (0, commits);
-    while to - from > 1 {
-        let middle = from.midpoint(to);
-        if row(middle)?[0] <= index { from = middle } else { to = middle }
-    }
-    Ok(row(from)?[1])
-}
-
-fn words<const N: usize>(file: &File, at: u64) -> io::Result<[u64; N]> {
-    let mut bytes = [[0; 8]; N];
-    file.read_exact_at(bytes.as_flattened_mut(), at)?;
-    Ok(bytes.map(u64::from_be_bytes))
-}
-
 impl CommitOffsets {
-    /// Returns the byte offset of the commit that holds entry `index`, if any.
-    pub(crate) fn find(&self, index: u64) -> Option<u64> {
+    /// Returns the first entry and the byte offset of the commit that holds entry `index`, if any.
+    pub(crate) fn find(&self, index: u64) -> Option<(u64, u64)> {
         let after = self.commits.partition_point(|(first, _)| *first <= index);
-        self.commits[..after].last().map(|(_, at)| *at)
+        self.commits[..after].last().copied()
     }
 
     pub(crate) fn summary(self) -> SegmentSummary {
@@ -88,6 +70,15 @@ impl CommitOffsets {
         self.opened.extend(commit.opened_log().map(|number| (commit.first, number)));
         self.next = commit.first + commit.pieces.len() as u64;
         self.time = commit.time;
+    }
+
+    /// Adds damaged commits, which start at byte `at`, as one.
+    pub(crate) fn push_gap(&mut self, gap: &Gap, at: u64) {
+        let Some(commit) = gap.stand_in() else { return };
+        self.commits.push((commit.first, at));
+        self.opened.extend(commit.opened_log().map(|number| (commit.first, number)));
+        self.next = gap.damage.entries.end;
+        self.time = commit.pieces.iter().map(|it| it.entry.time).fold(self.time, u64::max);
     }
 
     /// Encodes the offsets file for a records file of `size` bytes.
@@ -119,7 +110,5 @@ impl CommitOffsets {
     }
 }
 
-/// Sizes in bytes of the file's header, of one commit's row, and of the trailing digest.
-const HEAD: u64 = 32;
-const ROW: u64 = 16;
+/// The size of the digest at the file's end, in bytes.
 const DIGEST: u64 = 32;

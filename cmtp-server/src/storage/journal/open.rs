@@ -1,11 +1,12 @@
 //! Journal startup: connects the batcher, the writer and the mover.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::{fs, io, thread};
 
 use cmtp_codec::journal::Damage;
 use cmtp_codec::log::log_origin;
+use cmtp_journal::{Cause, DamagedFile, ReadError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OnceCell, watch};
 
@@ -31,11 +32,12 @@ impl Journal {
     pub(crate) fn open(
         config: &JournalConfig,
         keys: Arc<NodeKeys>,
-        visit: impl FnMut(&cmtp_codec::journal::Commit),
+        mut visit: impl FnMut(&cmtp_codec::journal::Commit),
     ) -> Result<(Self, super::JournalReport), JournalOpenError> {
-        let found =
-            RecoveredJournal::recover(&config.folder, config.segment_bytes, &keys.public())?;
-        found.history().read(0, visit)?;
+        let found = RecoveredJournal::recover(&config.folder, config.segment_bytes, &keys)?;
+        let history = found.history();
+        history
+            .read(0, |it| it.into_commit().map(|it| visit(&it)).map_err(|it| history.error(it)))?;
         let report = found.report.clone();
         Ok((Self::start(config, keys, found)?, report))
     }
@@ -169,7 +171,7 @@ pub enum JournalOpenError {
         next: u64,
     },
     /// Data that was durable is corrupt.
-    #[error("journal {}: {damage}; the disk lost acknowledged entries: restore the directory from a backup", path.display())]
+    #[error("journal {}: {damage}; the disk lost acknowledged entries: run `cmtpd journal check --repair` with a copy that has them, or restore the directory from a backup", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -177,3 +179,30 @@ pub enum JournalOpenError {
         damage: Damage,
     },
 }
+
+impl JournalOpenError {
+    /// Returns the error for `damage` in the journal in `dir`.
+    pub(crate) fn of_damage(dir: &Path, damage: DamagedFile) -> Self {
+        let path = dir.join(damage.name());
+        match damage.cause {
+            Cause::Missing(_) => Self::Missing { path, next: damage.entries.start },
+            Cause::Wal(damage) => Self::Damaged { path, damage },
+            _ => {
+                let text = format!("{damage}; {REPAIR_ADVICE}");
+                let source = io::Error::new(io::ErrorKind::InvalidData, text);
+                Self::Io { path: dir.to_owned(), source }
+            }
+        }
+    }
+}
+
+#[doc(hidden)]
+impl From<ReadError> for JournalOpenError {
+    fn from(ReadError { path, source }: ReadError) -> Self {
+        Self::Io { path, source }
+    }
+}
+
+/// The way to repair a damaged file.
+pub const REPAIR_ADVICE: &str =
+    "stop the node, and run `cmtpd journal check --repair` with a backup or the archive's URL";

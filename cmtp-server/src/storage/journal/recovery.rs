@@ -1,28 +1,30 @@
-//! Crash recovery: removes incomplete files, discards a torn last commit, and replays the journal
-//! for the index.
+//! Crash recovery: removes incomplete files, discards a torn last commit, and locates the
+//! commits.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::ops::RangeInclusive;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use cmtp_base::platform;
-use cmtp_codec::journal::{Commit, HEADER, Record, Scanned};
-use cmtp_codec::{Entry, PublicKey};
+use cmtp_codec::PublicKey;
+use cmtp_codec::journal::{HEADER, Scanned};
+use cmtp_journal::WalFile;
+use cmtp_journal::files::{self, FileKind, RECORDS, WAL};
 
+use crate::node_keys::NodeKeys;
 use crate::storage::files::{allocate, is_full};
 use crate::storage::index::Seals;
 use crate::storage::journal::fence::is_fence;
+use crate::storage::journal::history::History;
 use crate::storage::journal::lock::lock;
+use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::reserve::is_reserve;
-use crate::storage::journal::scan::{FileKind, Repair, check_contiguous, files, read_wal};
-use crate::storage::journal::segment::{ENTRIES, Segment};
+use crate::storage::journal::segment::Segment;
 use crate::storage::journal::store::JournalStore;
-use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
-use crate::storage::journal::{JournalOpenError, JournalReport};
+use crate::storage::journal::wal::{self, UNFINISHED, Wal};
+use crate::storage::journal::{JournalOpenError, JournalReport, REPAIR_ADVICE};
 
 /// A locked journal after crash recovery, before its writer has started.
 pub(crate) struct RecoveredJournal {
@@ -45,32 +47,44 @@ impl RecoveredJournal {
     pub(crate) fn recover(
         dir: &Path,
         segment_bytes: u64,
-        node: &PublicKey,
+        keys: &NodeKeys,
     ) -> Result<Self, JournalOpenError> {
         let lock = lock(dir)?;
         remove_unfinished(dir)?;
-        let (store, mut report) = (Arc::new(JournalStore::default()), JournalReport::default());
+        let node = &keys.public();
+        let store = Arc::new(JournalStore::new(dir, keys));
+        let mut report = JournalReport::default();
         let (mut wal_files, mut moved) = (Vec::new(), Vec::new());
-        for (first, kind) in files(dir)? {
-            let path = wal::path(dir, first, WAL);
+        let listed = files::list(dir);
+        let listed =
+            listed.map_err(|source| JournalOpenError::Io { path: dir.to_owned(), source })?;
+        for (first, kind) in listed {
+            if first != report.entries {
+                let path = files::path(dir, first, kind.extension());
+                return Err(JournalOpenError::Missing { path, next: report.entries });
+            }
+            let path = files::path(dir, first, WAL);
             let io = |source| JournalOpenError::Io { path: path.clone(), source };
             if let FileKind::Segment { wal_remains } = kind {
-                check_contiguous(dir, first, ENTRIES, report.entries)?;
-                let entries = wal::path(dir, first, ENTRIES);
-                let io = |source| JournalOpenError::Io { path: entries.clone(), source };
-                let segment = Segment::open(dir, node, first).map_err(io)?;
-                let summary = segment.summary().map_err(io)?;
+                let segment = Segment::new(dir, first);
+                let summary = match store.catalog.summary(first) {
+                    Some(summary) => summary,
+                    None => read_summary(dir, &segment, node)?,
+                };
                 report.entries = report.entries.max(summary.next);
                 report.commits += summary.commits;
                 store.add_segment(first, segment, summary);
                 moved.extend(wal_remains.then_some(path));
                 continue;
             }
-            check_contiguous(dir, first, WAL, report.entries)?;
-            let (scanned, repairs) = read_wal(dir, node, first)?;
+            let WalFile { bytes, scanned, corrected, .. } =
+                WalFile::read(dir, node, first).map_err(io)?;
+            let scanned = scanned
+                .map_err(|damage| JournalOpenError::Damaged { path: path.clone(), damage })?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
-            for Repair { offset, byte } in repairs {
-                file.write_all_at(&[byte], offset).and_then(|()| file.sync_data()).map_err(io)?;
+            for at in corrected {
+                let written = file.write_all_at(&[bytes[at]], at as u64);
+                written.and_then(|()| file.sync_data()).map_err(io)?;
                 tracing::warn!(file = %path.display(), "repaired a flipped bit; check the disk and the memory");
                 report.flipped_bits += 1;
             }
@@ -89,7 +103,7 @@ impl RecoveredJournal {
             Some(log) => log,
             None => {
                 let (first, size) = (report.entries, segment_bytes);
-                let path = wal::path(dir, first, WAL);
+                let path = files::path(dir, first, WAL);
                 let io = |source| JournalOpenError::Io { path: path.clone(), source };
                 let file = wal::create(&path, node, first, size).map_err(io)?;
                 store.add_wal(first, file.try_clone().map_err(io)?, Vec::new());
@@ -122,86 +136,25 @@ impl RecoveredJournal {
     }
 }
 
-/// A reader of the first entries of a journal, for replaying them.
-pub(crate) struct History {
-    dir: PathBuf,
-    store: Arc<JournalStore>,
-    entries: u64,
-}
-
-impl History {
-    pub(super) const fn new(dir: PathBuf, store: Arc<JournalStore>, entries: u64) -> Self {
-        Self { dir, store, entries }
-    }
-
-    /// Returns the number of entries.
-    pub(crate) const fn entries(&self) -> u64 {
-        self.entries
-    }
-
-    /// Visits those pieces in the ascending `ranges` whose entries `is_wanted` selects. Reads no other commits.
-    pub(crate) fn each_piece(
-        &self,
-        ranges: impl Iterator<Item = RangeInclusive<u64>>,
-        is_wanted: impl Fn(&Entry) -> bool,
-        mut visit: impl FnMut(&Record),
-    ) -> io::Result<()> {
-        let (mut wanted, mut read) = (Vec::new(), (0, Vec::new()));
-        for index in ranges.flatten() {
-            let place = |first: u64| usize::try_from(index.checked_sub(first)?).ok();
-            if place(read.0).is_none_or(|place| place >= read.1.len()) {
-                read = (index, self.store.entries(index, ENTRIES_PER_READ)?);
-            }
-            let entry = place(read.0).and_then(|place| read.1.get(place));
-            wanted.extend(entry.and_then(Entry::from_bytes).filter(&is_wanted).map(|_| index));
+/// Checks that `segment` belongs to `node`, and reads its summary.
+fn read_summary(
+    dir: &Path,
+    segment: &Segment,
+    node: &PublicKey,
+) -> Result<SegmentSummary, JournalOpenError> {
+    let io =
+        |source| JournalOpenError::Io { path: files::path(dir, segment.first(), RECORDS), source };
+    match segment.check_header(node) {
+        // [JRN-24] The other files show that the journal is this node's.
+        Err(error)
+            if error.kind() == io::ErrorKind::InvalidData
+                && files::node_of(dir)? == Some(*node) =>
+        {
+            tracing::warn!("{error}; {REPAIR_ADVICE}");
         }
-        let mut wanted = &wanted[..];
-        while !wanted.is_empty() {
-            // A budget of one byte ends after the first commit.
-            let pieces = self.store.pieces(wanted, 1)?;
-            pieces.iter().for_each(&mut visit);
-            wanted = &wanted[pieces.len()..];
-        }
-        Ok(())
+        checked => checked.map_err(io)?,
     }
-
-    /// Reads the piece of entry `index`.
-    pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
-        self.store.piece(index)
-    }
-
-    /// Fails if the piece of entry `index` has a damaged key, and records that entry as unreadable.
-    pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
-        self.store.check_key(index, piece)
-    }
-
-    /// Calls `visit` for each commit, oldest first, starting with the one that holds entry `from`.
-    /// Earlier commits are not read.
-    pub(crate) fn read(
-        &self,
-        from: u64,
-        mut visit: impl FnMut(&Commit),
-    ) -> Result<(), JournalOpenError> {
-        if from >= self.entries {
-            return Ok(());
-        }
-        let mut reported = Instant::now();
-        for first in self.store.files_from(from) {
-            let extension = if self.store.segment(first).is_some() { ENTRIES } else { WAL };
-            let path = wal::path(&self.dir, first, extension);
-            let io = |source| JournalOpenError::Io { path: path.clone(), source };
-            for commit in self.store.commits_of(first, from).map_err(io)? {
-                let commit = commit.map_err(io)?;
-                visit(&commit);
-                if reported.elapsed() >= PROGRESS_INTERVAL {
-                    reported = Instant::now();
-                    let (read, entries) = (commit.first, self.entries);
-                    tracing::info!(read, entries, "replaying the journal");
-                }
-            }
-        }
-        Ok(())
-    }
+    segment.summary().map_err(io)
 }
 
 /// Zeroes everything after the last complete commit, so that it is never mistaken for a commit.
@@ -256,7 +209,3 @@ fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
     }
     Ok(())
 }
-
-const ENTRIES_PER_READ: usize = 64;
-/// Interval between progress messages during replay.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

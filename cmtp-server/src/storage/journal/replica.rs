@@ -15,9 +15,10 @@ use tokio::sync::{OnceCell, oneshot};
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::Epoch;
 use crate::storage::journal::batcher::Batcher;
+use crate::storage::journal::history::History;
 use crate::storage::journal::messages::MoveRequest;
 use crate::storage::journal::proposer::Proposer;
-use crate::storage::journal::recovery::{History, RecoveredJournal};
+use crate::storage::journal::recovery::RecoveredJournal;
 use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
 use crate::storage::journal::{
@@ -58,8 +59,7 @@ impl ReplicaJournal {
 
     /// Returns a reader of the entries so far.
     pub(crate) fn history(&self) -> History {
-        let Journal { dir, store, .. } = &*self.journal;
-        History::new(dir.clone(), Arc::clone(store), self.journal.entries())
+        self.journal.history()
     }
 
     /// Returns a handle whose submissions are proposed to the cluster in `epoch`.
@@ -99,9 +99,9 @@ impl ReplicaJournal {
         work(&mut Appender { replica: self, writer })
     }
 
-    /// Reads the commit that holds entry `index`.
+    /// Reads the commit that holds entry `index`, for another member.
     pub(crate) fn commit(&self, index: u64) -> io::Result<Commit> {
-        self.journal.store.read(index)
+        self.journal.store.read_signed(index)
     }
 
     /// Returns the last entry that could not be read. Does not block.

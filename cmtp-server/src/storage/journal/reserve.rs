@@ -25,11 +25,13 @@ pub(crate) struct Reserve {
     free: Arc<AtomicU64>,
 }
 
-/// Free and total space of a disk, in bytes.
+/// Free and total space of a disk, in bytes and in inodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Disk {
     pub(crate) free: u64,
     pub(crate) size: u64,
+    pub(crate) free_inodes: u64,
+    pub(crate) inodes: u64,
 }
 
 impl Reserve {
@@ -53,7 +55,12 @@ impl Reserve {
     pub(crate) fn disk(&self) -> Option<Disk> {
         let disk = rustix::fs::statvfs(&self.dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Some(Disk { free: bytes(disk.f_bavail), size: bytes(disk.f_blocks) })
+        Some(Disk {
+            free: bytes(disk.f_bavail),
+            size: bytes(disk.f_blocks),
+            free_inodes: disk.f_favail,
+            inodes: disk.f_files,
+        })
     }
 
     /// Recreates missing reserve files, as far as the disk has space.

@@ -11,11 +11,13 @@ use cmtp_base::files::sync_parent;
 use cmtp_base::platform;
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, header};
 use cmtp_codec::{Entry, PublicKey};
+use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS};
+use cmtp_journal::offsets::{self, OFFSETS};
+use cmtp_journal::{Cause, DamagedFile, Item, KeySource, SegmentReader};
 use cmtp_spec::EntryType;
 
 use crate::storage::files::{private, write_all_vectored};
-use crate::storage::journal::body::read_body;
-use crate::storage::journal::offsets::{self, CommitOffsets, SegmentSummary};
+use crate::storage::journal::offsets::{CommitOffsets, SegmentSummary};
 use crate::storage::journal::store::EntryBytes;
 use crate::storage::journal::wal;
 
@@ -120,7 +122,7 @@ struct TempFile {
 
 impl TempFile {
     fn create(dir: &Path, first: u64, extension: &str) -> io::Result<Self> {
-        let path = wal::path(dir, first, extension);
+        let path = files::path(dir, first, extension);
         // Not plain `.unfinished`: the WAL's temporary file has that extension and may exist at the
         // same time.
         let unfinished = path.with_extension(format!("{extension}-{}", wal::UNFINISHED));
@@ -158,46 +160,60 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Opens the segment that starts at entry `first`.
-    pub(crate) fn open(dir: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
-        let segment = Self { dir: dir.to_owned(), first };
-        let mut head = [0; HEADER];
-        segment.file(RECORDS)?.read_exact_at(&mut head, 0)?;
-        if head == header(node, first) { Ok(segment) } else { Err(damaged("header")) }
+    /// Returns the handle of the segment that starts at entry `first`.
+    pub(crate) fn new(dir: &Path, first: u64) -> Self {
+        Self { dir: dir.to_owned(), first }
     }
 
-    /// Reads the commit whose record starts at byte `at`. Also returns the offset of the next one.
-    pub(crate) fn read(&self, at: u64) -> io::Result<(Commit, u64)> {
-        let (body, next) = read_body(&self.file(RECORDS)?, at)?;
-        let (bare, count) = Commit::decode_bare(body.clone()).ok_or_else(|| damaged("head"))?;
-        let offset = bare.first.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
-        let slots = |extension: &str, length: usize| {
-            let mut slots = vec![0; count.saturating_mul(length)];
-            self.file(extension)?
-                .read_exact_at(&mut slots, offset.saturating_mul(length as u64))
-                .map(|()| slots)
-        };
-        let (entries, keys) =
-            (slots(ENTRIES, Entry::LENGTH)?, slots(KEYS, EncryptionKeys::LENGTH)?);
-        let commit =
-            Commit::decode_record(body, &entries, &keys).ok_or_else(|| damaged("record"))?;
-        Ok((commit, next))
+    /// Fails with [`io::ErrorKind::InvalidData`] unless the records have the header of `node`'s journal.
+    pub(crate) fn check_header(&self, node: &PublicKey) -> io::Result<()> {
+        if self.reader_from(self.first, 0)?.has_header(node)? {
+            return Ok(());
+        }
+        let first = self.first;
+        Err(DamagedFile { first, entries: first..first, cause: Cause::Header }.into())
     }
 
-    /// Reads the commit that holds entry `index`, or else the last commit before it.
-    pub(crate) fn commit_of(&self, index: u64) -> io::Result<Commit> {
-        let contains = |commit: &Commit| {
-            (commit.first..commit.first + commit.pieces.len() as u64).contains(&index)
-        };
-        let position = self.file(OFFSETS).and_then(|stored| offsets::find(&stored, index));
-        if let Ok((commit, _)) = position.and_then(|at| self.read(at))
-            && contains(&commit)
+    /// Returns a reader at the commit that holds entry `index`, or at an earlier one.
+    pub(crate) fn reader_from(&self, index: u64, read_ahead: usize) -> io::Result<SegmentReader> {
+        let mut reader =
+            SegmentReader::open(&self.dir, self.first, &KeySource::Segment, read_ahead)?;
+        if index > self.first
+            && let Some((first, at)) = self.offsets()?.find(index)
         {
-            return Ok(commit);
+            reader.seek(first, at);
+        }
+        Ok(reader)
+    }
+
+    /// Like [`Self::reader_from`], but quicker. If the offsets file is damaged, the reader may be anywhere.
+    pub(crate) fn reader_near(&self, index: u64, read_ahead: usize) -> io::Result<SegmentReader> {
+        let [first, at] = offsets::find(&self.file(OFFSETS)?, index)?;
+        let mut reader = self.reader_from(self.first, read_ahead)?;
+        reader.seek(first, at);
+        Ok(reader)
+    }
+
+    /// Reads the commit or the gap that holds entry `index`, unless the segment ends before it.
+    pub(crate) fn item_of(&self, index: u64) -> io::Result<Option<Item>> {
+        if let Ok(Some(item @ Item::Commit(_))) =
+            self.reader_near(index, 0).and_then(|mut it| it.read())
+            && item.entries().contains(&index)
+        {
+            return Ok(Some(item));
         }
         // The offsets file may be missing or damaged. This rebuilds it if so.
-        let at = self.offsets()?.find(index).ok_or_else(|| damaged("order"))?;
-        self.read(at).map(|(commit, _)| commit)
+        let found = self.offsets()?.find(index);
+        let mut reader = self.reader_from(self.first, 0)?;
+        if let Some((first, at)) = found {
+            reader.seek(first, at);
+        }
+        loop {
+            match reader.read()? {
+                Some(item) if item.entries().end <= index => {}
+                item => return Ok(item),
+            }
+        }
     }
 
     /// Returns the metadata needed at startup. The cost does not grow with the number of commits.
@@ -214,7 +230,7 @@ impl Segment {
 
     /// Returns the index after the last entry and that entry's time, or zeros if there are no
     /// entries.
-    fn last(&self) -> io::Result<(u64, u64)> {
+    pub(crate) fn last(&self) -> io::Result<(u64, u64)> {
         let entries = self.file(ENTRIES)?.metadata()?.len() / Entry::LENGTH as u64;
         let Some(last) = entries.checked_sub(1) else { return Ok((0, 0)) };
         let last = self.entries_from(self.first + last, 1)?;
@@ -226,42 +242,33 @@ impl Segment {
     /// journals, or belongs to other records.
     pub(crate) fn offsets(&self) -> io::Result<CommitOffsets> {
         let size = self.size()?;
-        let stored = fs::read(wal::path(&self.dir, self.first, OFFSETS)).ok();
+        let stored = fs::read(files::path(&self.dir, self.first, OFFSETS)).ok();
         if let Some(offsets) = stored.and_then(|bytes| CommitOffsets::decode(&bytes, size)) {
             return Ok(offsets);
         }
-        let offsets = self.scan_offsets(size)?;
+        let offsets = self.scan_offsets()?;
         if let Err(error) = write_offsets(&self.dir, self.first, &offsets, size) {
             tracing::debug!(%error, "cannot store a segment's commit offsets; the next start will scan for them again");
         }
         Ok(offsets)
     }
 
-    fn scan_offsets(&self, size: u64) -> io::Result<CommitOffsets> {
-        let records = self.file(RECORDS)?;
-        let (mut offsets, mut at) = (CommitOffsets::default(), HEADER as u64);
-        while at < size {
-            let (body, next) = read_body(&records, at)?;
-            let (bare, count) = Commit::decode_bare(body).ok_or_else(|| damaged("head"))?;
-            // The entries are in another file, which is scanned below.
-            offsets.push(&bare, at);
-            offsets.next = bare.first + count as u64;
-            at = next;
-        }
-        for (index, entry) in (self.first..).zip(&self.entries()?) {
-            let opened = Entry::from_bytes(entry).filter(|it| it.entry_type == EntryType::OPENED);
-            let Some(Entry { layers: number, .. }) = opened else { continue };
-            let after = offsets.commits.partition_point(|(first, _)| *first <= index);
-            if let Some(&(first, _)) = offsets.commits[..after].last() {
-                offsets.opened.push((first, number));
+    fn scan_offsets(&self) -> io::Result<CommitOffsets> {
+        let mut reader = self.reader_from(self.first, SegmentReader::SEQUENTIAL)?;
+        let mut offsets = CommitOffsets::default();
+        loop {
+            let at = reader.offset();
+            match reader.read()? {
+                Some(Item::Commit(commit)) => offsets.push(&commit, at),
+                Some(Item::Gap(gap)) => offsets.push_gap(&gap, at),
+                None => return Ok(offsets),
             }
         }
-        Ok(offsets)
     }
 
     /// Reads all entries, without their records.
     pub(crate) fn entries(&self) -> io::Result<Vec<EntryBytes>> {
-        let bytes = fs::read(wal::path(&self.dir, self.first, ENTRIES))?;
+        let bytes = fs::read(files::path(&self.dir, self.first, ENTRIES))?;
         Ok(bytes.as_chunks().0.to_vec())
     }
 
@@ -275,7 +282,7 @@ impl Segment {
 
     /// Overwrites the keys of these entries with zeros, and returns once that is durable.
     pub(crate) fn destroy(&self, entries: &[u64], degree: Degree) -> io::Result<()> {
-        let path = wal::path(&self.dir, self.first, KEYS);
+        let path = files::path(&self.dir, self.first, KEYS);
         let file = OpenOptions::new().write(true).open(path)?;
         let zeros = match degree {
             Degree::Redact => &[0; EncryptionKeys::LENGTH][EncryptionKeys::LENGTH / 2..],
@@ -292,11 +299,11 @@ impl Segment {
     pub(crate) fn emptied(
         &self,
         node: &PublicKey,
-        commits: impl Iterator<Item = io::Result<Commit>>,
+        items: impl Iterator<Item = io::Result<Item>>,
     ) -> io::Result<RecordsWriter> {
         let mut records = RecordsWriter::create(&self.dir, node, self.first)?;
-        for commit in commits {
-            let mut commit = commit?;
+        for item in items {
+            let mut commit = item?.into_commit()?;
             let keyless =
                 commit.pieces.iter_mut().filter(|it| it.hidden.keys == Hidden::EMPTIED.keys);
             keyless.for_each(|piece| piece.hidden = Hidden::EMPTIED);
@@ -328,7 +335,7 @@ impl Segment {
     }
 
     fn file(&self, extension: &str) -> io::Result<File> {
-        File::open(wal::path(&self.dir, self.first, extension))
+        File::open(files::path(&self.dir, self.first, extension))
     }
 }
 
@@ -336,10 +343,5 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the journal's records are damaged: {what}"))
 }
 
-/// Extensions of the three segment files and of the offsets file.
-pub(crate) const ENTRIES: &str = "entries";
-const RECORDS: &str = "records";
-const KEYS: &str = "keys";
-const OFFSETS: &str = "places";
 /// Write buffer size. A busy node's commits are larger, so they bypass the buffer.
 const BUFFER: usize = 32 << 10;

@@ -1,26 +1,36 @@
 //! Lookup of journal entries by index, across WAL files and segments.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fs::{self, File};
+mod erased;
+mod reads;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cmtp_codec::journal::{Commit, Record, scan_and_repair};
+use cmtp_codec::journal::{Commit, Record};
 use cmtp_codec::{Digest, Entry, PublicKey};
+pub(crate) use cmtp_journal::EntryBytes;
+use cmtp_journal::{Item, files};
 use parking_lot::{Mutex, RwLock};
 
-use crate::descriptors;
-use crate::storage::journal::body::{read_body, read_repaired_body};
+use crate::node_keys::NodeKeys;
+use crate::storage::journal::catalog::Catalog;
+use crate::storage::journal::filter_keys::FilterKeys;
 use crate::storage::journal::offsets::SegmentSummary;
-use crate::storage::journal::segment::{ENTRIES, Segment};
-use crate::storage::journal::wal;
+use crate::storage::journal::segment::Segment;
+use crate::storage::journal::signers::Signers;
+use crate::storage::journal::store::erased::Notes;
+pub(crate) use crate::storage::journal::store::reads::{Check, Items, UnreadableEntry};
 
 /// The table of journal files. The writer appends to it, and any thread can read it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct JournalStore {
+    pub(super) catalog: Catalog,
+    signers: Signers,
     files: RwLock<BTreeMap<u64, JournalFile>>,
     recent: Mutex<RecentEntries>,
     /// Transparency log numbers, by the first entry index of the commit that opened each log.
@@ -29,19 +39,12 @@ pub(crate) struct JournalStore {
     last_time: AtomicU64,
     /// The number of entries that are known to be durable.
     durable: AtomicU64,
-    /// Number of key destructions since the store was opened.
-    erasures: AtomicU64,
+    pub(super) filter_keys: FilterKeys,
     /// Write-locked while a segment's records and offsets files are replaced.
     replacing: RwLock<()>,
     /// The last entry that could not be read.
     unreadable: Mutex<Option<UnreadableEntry>>,
-}
-
-/// An entry that the journal has, but could not read.
-#[derive(Clone, Debug)]
-pub(crate) struct UnreadableEntry {
-    pub(crate) index: u64,
-    pub(crate) cause: String,
+    notes: Mutex<Notes>,
 }
 
 /// A cache of the newest entries for followers. Reading them from the WAL would mean reading their
@@ -53,9 +56,6 @@ struct RecentEntries {
     entries: VecDeque<EntryBytes>,
 }
 
-/// An entry in the encoding that is hashed.
-pub(crate) type EntryBytes = [u8; Entry::LENGTH];
-
 /// A file of the journal.
 #[derive(Clone, Debug)]
 enum JournalFile {
@@ -65,34 +65,31 @@ enum JournalFile {
     Segment(Segment),
 }
 
-impl JournalFile {
-    /// Reads the commit at byte `at`.
-    fn read(&self, at: u64) -> io::Result<Commit> {
-        match self {
-            Self::Wal(log, _) => read_wal(log, at),
-            Self::Segment(segment) => segment.read(at).map(|(commit, _)| commit),
-        }
-    }
-}
-
 /// The location of a commit.
 enum CommitLocation {
-    Wal(Arc<File>, u64),
+    /// The first entry of a WAL file, that file, and the commit's offset.
+    Wal(u64, Arc<File>, u64),
     Segment(Segment),
 }
 
-/// Reads the commit at byte `at` of a WAL file.
-fn read_wal(log: &File, at: u64) -> io::Result<Commit> {
-    let body = match read_body(log, at) {
-        Ok((body, _)) => body,
-        Err(error) => read_repaired_body(log, at).ok_or(error)?,
-    };
-    let damaged =
-        || io::Error::new(io::ErrorKind::InvalidData, "the journal's write-ahead log is damaged");
-    Commit::decode(body).ok_or_else(damaged)
-}
-
 impl JournalStore {
+    /// Creates the empty table for the locked journal in `dir`, of the node that has these `keys`.
+    pub(crate) fn new(dir: &Path, keys: &NodeKeys) -> Self {
+        Self {
+            catalog: Catalog::open(dir, keys.public()),
+            signers: Signers::new(keys),
+            files: RwLock::default(),
+            recent: Mutex::default(),
+            logs: RwLock::default(),
+            last_time: AtomicU64::default(),
+            durable: AtomicU64::default(),
+            filter_keys: FilterKeys::default(),
+            replacing: RwLock::default(),
+            unreadable: Mutex::default(),
+            notes: Mutex::default(),
+        }
+    }
+
     /// Adds a WAL file that starts at entry `first`.
     pub(crate) fn add_wal(&self, first: u64, file: File, commits: Vec<(u64, u64)>) {
         self.files.write().insert(first, JournalFile::Wal(Arc::new(file), commits));
@@ -127,13 +124,8 @@ impl JournalStore {
         self.durable.store(next, Ordering::Relaxed);
     }
 
-    /// Counts a destruction of keys, after it happened.
-    pub(crate) fn erased(&self) {
-        self.erasures.fetch_add(1, Ordering::Release);
-    }
-
     pub(crate) fn erasures(&self) -> u64 {
-        self.erasures.load(Ordering::Acquire)
+        self.filter_keys.erasures()
     }
 
     /// Makes entry `index` and all earlier entries durable, without waiting up to a second for the
@@ -148,7 +140,7 @@ impl JournalStore {
         };
         // Open a separate descriptor. The kernel reports a sync error once per open file, and the
         // writer must see it too.
-        match first.map(|first| File::open(wal::path(dir, first, wal::WAL))) {
+        match first.map(|first| File::open(files::path(dir, first, files::WAL))) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Some(Ok(log)) => log.sync_data(),
             // Segments are already durable.
@@ -161,9 +153,10 @@ impl JournalStore {
         self.last_time.load(Ordering::Relaxed)
     }
 
-    /// Records the next commit's time, and the transparency log that it opens, if any.
+    /// Records the next commit's time, its new keys, and the transparency log that it opens, if any.
     pub(crate) fn log_opened(&self, commit: &Commit) {
         self.last_time.store(commit.time, Ordering::Relaxed);
+        self.signers.learn(commit);
         if let Some(number) = commit.opened_log() {
             let mut logs = self.logs.write();
             logs.insert(commit.first, number);
@@ -210,28 +203,16 @@ impl JournalStore {
         Ok(entries)
     }
 
-    /// Lazily reads the commits of the file that starts at entry `first`, starting with the commit
-    /// that holds entry `from`.
-    pub(crate) fn commits_of(
-        &self,
-        first: u64,
-        from: u64,
-    ) -> io::Result<impl Iterator<Item = io::Result<Commit>> + use<>> {
-        let file = self.files.read().get(&first).cloned();
-        let file = file.ok_or_else(|| missing(first))?;
-        let commits = match &file {
-            JournalFile::Wal(_, commits) => commits.clone(),
-            JournalFile::Segment(segment) => segment.offsets()?.commits,
-        };
-        let skipped = commits.partition_point(|(first, _)| *first <= from).saturating_sub(1);
-        Ok(commits.into_iter().skip(skipped).map(move |(_, at)| file.read(at)))
-    }
-
     /// Returns the first entry index of each file, starting with the file that holds entry `from`.
     pub(crate) fn files_from(&self, from: u64) -> Vec<u64> {
         let files = self.files.read();
         let start = files.range(..=from).next_back().map_or(from, |(first, _)| *first);
         files.range(start..).map(|(first, _)| *first).collect()
+    }
+
+    /// Returns the first entry index of the file that holds entry `index`.
+    pub(crate) fn file_of(&self, index: u64) -> u64 {
+        self.file_range(index).start
     }
 
     /// Returns an entry's seal hash F, or `None` if the entry does not exist.
@@ -243,22 +224,24 @@ impl JournalStore {
         }
     }
 
-    /// Calls `visit` for every entry and its index. Does not read the records of segments.
-    pub(crate) fn each_entry(&self, mut visit: impl FnMut(u64, &EntryBytes)) -> io::Result<()> {
-        for first in self.files_from(0) {
-            let file = self.files.read().get(&first).cloned();
-            match file.ok_or_else(|| missing(first))? {
-                JournalFile::Segment(segment) => {
-                    let entries = segment.entries()?;
-                    (first..).zip(&entries).for_each(|(index, entry)| visit(index, entry));
-                }
-                JournalFile::Wal(_, commits) => {
-                    for (at, _) in commits {
-                        // The file may have been moved by now.
-                        let commit = self.read(at)?;
-                        for (index, piece) in (commit.first..).zip(&commit.pieces) {
-                            visit(index, &piece.entry.to_bytes());
-                        }
+    /// Calls `visit` for every entry of the file that starts at entry `first`. Does not read the records of segments.
+    pub(crate) fn each_entry_of(
+        &self,
+        first: u64,
+        mut visit: impl FnMut(u64, &EntryBytes),
+    ) -> io::Result<()> {
+        let file = self.files.read().get(&first).cloned();
+        match file.ok_or_else(|| missing(first))? {
+            JournalFile::Segment(segment) => {
+                let entries = segment.entries()?;
+                (first..).zip(&entries).for_each(|(index, entry)| visit(index, entry));
+            }
+            JournalFile::Wal(_, commits) => {
+                for (at, _) in commits {
+                    // The file may have been moved by now.
+                    let commit = self.read(at)?;
+                    for (index, piece) in (commit.first..).zip(&commit.pieces) {
+                        visit(index, &piece.entry.to_bytes());
                     }
                 }
             }
@@ -275,69 +258,41 @@ impl JournalStore {
         }
     }
 
-    /// Returns the entries of the segment that holds entry `index`, once the next file has begun.
-    pub(crate) fn segment_range(&self, index: u64) -> Option<Range<u64>> {
+    /// Returns the entries of the file that holds entry `index`. Those of the newest have no end.
+    pub(crate) fn file_range(&self, index: u64) -> Range<u64> {
         let files = self.files.read();
-        let (&first, file) = files.range(..=index).next_back()?;
-        let (&end, _) = files.range(index.checked_add(1)?..).next()?;
-        matches!(file, JournalFile::Segment(_)).then_some(first..end)
-    }
-
-    /// Reads the commit that holds entry `index`.
-    pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
-        let _guard = self.replacing.read();
-        let commit = match self.find(index).ok_or_else(|| missing(index))? {
-            CommitLocation::Segment(segment) => segment.commit_of(index),
-            CommitLocation::Wal(log, at) => {
-                read_wal(&log, at).or_else(|error| match self.find(index) {
-                    // The WAL file was moved and overwritten for reuse between the lookup and the
-                    // read.
-                    Some(CommitLocation::Segment(segment)) => segment.commit_of(index),
-                    _ => Err(error),
-                })
-            }
-        };
-        let commit = commit.inspect_err(|error| self.set_unreadable(index, error))?;
-        let is_there = index < commit.first + commit.pieces.len() as u64;
-        if is_there { Ok(commit) } else { Err(missing(index)) }
-    }
-
-    /// Fails if the piece of entry `index` has a key that does not decrypt it. No checksum covers the
-    /// keys of a segment, and such a piece would otherwise be taken for an erased one.
-    pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
-        if !piece.has_damaged_key() {
-            return Ok(());
-        }
-        let error = io::Error::new(io::ErrorKind::InvalidData, "the key of a record is damaged");
-        self.set_unreadable(index, &error);
-        Err(error)
-    }
-
-    /// Returns the last entry that could not be read.
-    pub(crate) fn unreadable(&self) -> Option<UnreadableEntry> {
-        self.unreadable.lock().clone()
-    }
-
-    /// Reads that entry again, and forgets it if the error has passed.
-    pub(crate) fn retry_unreadable(&self) {
-        let Some(UnreadableEntry { index, .. }) = self.unreadable() else { return };
-        if self.piece(index).and_then(|piece| self.check_key(index, &piece)).is_ok() {
-            self.unreadable.lock().take_if(|entry| entry.index == index);
-        }
-    }
-
-    fn set_unreadable(&self, index: u64, error: &io::Error) {
-        if !descriptors::ran_out(error) {
-            *self.unreadable.lock() = Some(UnreadableEntry { index, cause: error.to_string() });
-        }
+        let first = files.range(..=index).next_back().map_or(0, |(first, _)| *first);
+        first..files.range(index.saturating_add(1)..).next().map_or(u64::MAX, |(end, _)| *end)
     }
 
     /// Rewrites a segment's records without the ciphertexts whose keys were destroyed.
-    pub(crate) fn compact(&self, first: u64, node: &PublicKey) -> io::Result<()> {
+    ///
+    /// [RET-7] It does nothing if a key is zeros without an erasure, because that call would pass for an expired one.
+    pub(crate) fn compact(self: &Arc<Self>, first: u64, node: &PublicKey) -> io::Result<()> {
         let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
-        let records = segment.emptied(node, self.commits_of(first, first)?)?;
-        let _guard = self.replacing.write();
-        records.finish().map(drop)
+        let mut has_lost_key = false;
+        let items = self.items_of(first, first)?.take_while(|item| {
+            let Ok(Item::Commit(commit)) = item else { return true };
+            let pieces = (commit.first..).zip(&commit.pieces);
+            let mut keyless = pieces.filter(|(_, it)| !it.hidden.keys.has_content());
+            has_lost_key = keyless.any(|(index, it)| self.check_key(index, it).is_err());
+            !has_lost_key
+        });
+        let records = segment.emptied(node, items)?;
+        if has_lost_key {
+            return Ok(());
+        }
+        let guard = self.replacing.write();
+        records.finish()?;
+        drop(guard);
+        self.update_catalog(first);
+        Ok(())
+    }
+
+    /// Makes the catalog's row for the segment that starts at entry `first`.
+    pub(crate) fn update_catalog(&self, first: u64) {
+        let _guard = self.replacing.read();
+        self.catalog.update(first);
     }
 
     /// Reads the piece of entry `index`.
@@ -369,12 +324,14 @@ impl JournalStore {
     /// Locates the commit that holds entry `index`. Does no I/O under the lock, because the writer
     /// waits for it.
     fn find(&self, index: u64) -> Option<CommitLocation> {
-        match self.files.read().range(..=index).next_back()?.1 {
+        let files = self.files.read();
+        let (&first, file) = files.range(..=index).next_back()?;
+        match file {
             JournalFile::Segment(segment) => Some(CommitLocation::Segment(segment.clone())),
             JournalFile::Wal(log, commits) => {
                 let after = commits.partition_point(|(first, _)| *first <= index);
                 let (_, at) = commits[..after].last()?;
-                Some(CommitLocation::Wal(Arc::clone(log), *at))
+                Some(CommitLocation::Wal(first, Arc::clone(log), *at))
             }
         }
     }
@@ -401,40 +358,6 @@ impl RecentEntries {
 
 fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("no entry {index}"))
-}
-
-/// Returns the time of the newest entry of the journal in `dir`, in microseconds since 1970, or 0
-/// if there is none. Does not open the journal, so a node may be running.
-pub(crate) fn last_time(dir: &Path, node: &PublicKey) -> io::Result<u64> {
-    let files = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        files => files?,
-    };
-    let mut firsts = BTreeSet::new();
-    for file in files {
-        let path = file?.path();
-        firsts.extend(wal::first_of(&path, wal::WAL));
-        firsts.extend(wal::first_of(&path, ENTRIES));
-    }
-    for &first in firsts.iter().rev() {
-        let log = match fs::read(wal::path(dir, first, wal::WAL)) {
-            // The file was moved, possibly just now.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            log => scan_and_repair(&mut log?.into(), node, first).ok(),
-        };
-        let time = match log {
-            Some((scanned, _)) => scanned.commits.last().map(|(commit, _)| commit.time),
-            None => {
-                let entries = Segment::open(dir, node, first)?.entries()?;
-                entries.last().and_then(Entry::from_bytes).map(|entry| entry.time)
-            }
-        };
-        // A newly started WAL file has no entries.
-        if let Some(time) = time {
-            return Ok(time);
-        }
-    }
-    Ok(0)
 }
 
 /// Number of cached entries: 4.5 MB, and more than one second at full load.

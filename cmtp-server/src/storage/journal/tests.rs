@@ -14,6 +14,7 @@ use cmtp_codec::journal::{
 };
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
+use cmtp_journal::files;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 
 use super::committer::{CommitError, Committer};
@@ -21,10 +22,10 @@ use super::messages::PendingRecord;
 use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
-use super::wal::{self, LogFile, Wal};
+use super::wal::{LogFile, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
-    check_journal, hide, store,
+    check_journal, hide, last_time,
 };
 use crate::node_keys::NodeKeys;
 
@@ -293,7 +294,7 @@ async fn a_last_commit_with_a_flipped_bit_survives_a_restart() {
     let (journal, ..) = open(dir.path());
     let recorded = fill(&journal, 3).await;
     drop(journal);
-    let path = wal::path(dir.path(), 0, "wal");
+    let path = files::path(dir.path(), 0, "wal");
     let good = std::fs::read(&path).unwrap();
     let end = scan(&good.clone().into(), &key().public(), 0).unwrap().end as usize;
     for (mask, kept) in [(0b01, 3), (0b11, 2)] {
@@ -333,7 +334,7 @@ async fn a_flipped_bit_in_each_of_several_commits_loses_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let (journal, ..) = open(dir.path());
         let mut recorded = fill(&journal, 5).await;
-        let path = wal::path(dir.path(), 0, "wal");
+        let path = files::path(dir.path(), 0, "wal");
         let good = Bytes::from(std::fs::read(&path).unwrap());
         let commits = scan(&good, &key().public(), 0).unwrap().commits;
         let file = std::fs::File::options().write(true).open(&path).unwrap();
@@ -342,7 +343,7 @@ async fn a_flipped_bit_in_each_of_several_commits_loses_nothing() {
             let at = start + offset;
             file.write_all_at(&[good[at as usize] ^ 4], at).unwrap();
         }
-        assert_eq!(store::last_time(dir.path(), &key().public()).unwrap(), commits[4].0.time);
+        assert_eq!(last_time(dir.path(), &key().public()).unwrap(), commits[4].0.time);
         // This audit has the damaged file in memory when the node moves it.
         let mut auditor = audit::Journal::open(dir.path(), RecordKeys::Beside).unwrap();
         assert!(matches!(auditor.read().unwrap(), Next::Commit(_)));
@@ -428,8 +429,8 @@ async fn replay_skips_earlier_commits() {
     recorded.extend(fill(&journal, 60).await);
     drop(journal);
     // Journals of older releases have no offsets file. A scan finds the same offsets.
-    let (node, stored) = (key().public(), wal::path(dir.path(), 0, "places"));
-    let segment = Segment::open(dir.path(), &node, 0).unwrap();
+    let stored = files::path(dir.path(), 0, "places");
+    let segment = Segment::new(dir.path(), 0);
     let offsets = segment.offsets().unwrap();
     assert_eq!(offsets.opened, [(7, 3)]);
     for other in [&b""[..], &std::fs::read(&stored).unwrap()[8..]] {
@@ -438,22 +439,29 @@ async fn replay_skips_earlier_commits() {
     }
     std::fs::remove_file(&stored).unwrap();
     assert_eq!(segment.offsets().unwrap(), offsets);
-    let records = wal::path(dir.path(), 0, "records");
+    let records = files::path(dir.path(), 0, "records");
     let mut damaged = std::fs::read(&records).unwrap();
     damaged[HEADER..].fill(0);
     std::fs::write(records, damaged).unwrap();
-    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &node).unwrap();
+    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &key()).unwrap();
     let seals = found.seals();
     let last = recorded.len() as u64 - 1;
     for index in [0, 30, last] {
         assert_eq!(seals(index).unwrap(), Some(recorded[index as usize]));
     }
     assert_eq!(seals(last + 1).unwrap(), None);
-    let mut visited = Vec::new();
-    let mut visit = |commit: &Commit| visited.extend(commit.pieces.iter().map(|it| it.entry.seal));
-    found.history().read(40, &mut visit).unwrap();
-    assert_eq!(visited, recorded[40..]);
-    assert!(found.history().read(0, |_| {}).is_err());
+    let history = found.history();
+    let read = |from| {
+        let mut visited = Vec::new();
+        history.read(from, |item| {
+            let commit = item.into_commit().map_err(|it| history.error(it))?;
+            visited.extend(commit.pieces.iter().map(|it| it.entry.seal));
+            Ok::<_, JournalOpenError>(())
+        })?;
+        Ok::<_, JournalOpenError>(visited)
+    };
+    assert_eq!(read(40).unwrap(), recorded[40..]);
+    assert!(read(0).is_err());
 }
 
 #[tokio::test]
@@ -464,12 +472,12 @@ async fn startup_does_not_read_every_commit_offset() {
     let moved = journal.store.files_from(0);
     drop(journal);
     // Use the second segment: startup has to read the offsets of one that opens a transparency log.
-    let stored = wal::path(dir.path(), moved[1], "places");
+    let stored = files::path(dir.path(), moved[1], "places");
     let offsets = std::fs::read(&stored).unwrap();
     let mut damaged = offsets.clone();
     damaged[40..48].fill(1);
     std::fs::write(&stored, &damaged).unwrap();
-    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &key().public()).unwrap();
+    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &key()).unwrap();
     assert_eq!((found.report().entries, std::fs::read(&stored).unwrap()), (60, damaged));
     // Reads still find every commit, and repair the file.
     for (index, seal) in (0..).zip(recorded) {
@@ -485,22 +493,20 @@ async fn an_interrupted_move_is_repeated() {
     let recorded = fill(&journal, 60).await;
     drop(journal);
     // Remove the first segment's entries file, as if the node had crashed before renaming it.
-    let (first, at) = (0, wal::path(dir.path(), 0, "entries"));
-    let (segment, commits) =
-        super::mover::open_segment(dir.path(), &key().public(), first, |_| {}).unwrap();
-    let size = commits.len();
+    let (first, at) = (0, files::path(dir.path(), 0, "entries"));
+    let mut reader = Segment::new(dir.path(), first).reader_from(first, 0).unwrap();
     let (mut log, mut commit) = (header(&key().public(), first).to_vec(), Vec::new());
-    for (_, at) in commits {
-        segment.read(at).unwrap().0.encode(&mut commit);
+    while let Some(item) = reader.read().unwrap() {
+        item.into_commit().unwrap().encode(&mut commit);
         log.extend_from_slice(&commit);
     }
     std::fs::remove_file(at).unwrap();
-    std::fs::write(wal::path(dir.path(), first, "wal"), log).unwrap();
+    std::fs::write(files::path(dir.path(), first, "wal"), log).unwrap();
     std::fs::write(dir.path().join("00000000000000000000.records-unfinished"), "x").unwrap();
     let (again, report, seals) = open(dir.path());
-    assert_eq!((seals, report.torn), (recorded, false), "{size} commits were moved back");
+    assert_eq!((seals, report.torn), (recorded, false));
     again.close();
-    assert!(wal::path(dir.path(), 0, "entries").exists());
+    assert!(files::path(dir.path(), 0, "entries").exists());
 }
 
 #[tokio::test]
@@ -515,7 +521,7 @@ async fn open_rejects_a_locked_foreign_or_incomplete_journal() {
     let other = Arc::new(NodeKeys::from_seed(&[8; 32]).unwrap());
     let foreign = Journal::open(&config(dir.path()), other, |_| {}).err().unwrap();
     assert!(matches!(foreign, JournalOpenError::Io { .. } | JournalOpenError::Damaged { .. }));
-    std::fs::remove_file(wal::path(dir.path(), 0, "entries")).unwrap();
+    std::fs::remove_file(files::path(dir.path(), 0, "entries")).unwrap();
     let missing = Journal::open(&config(dir.path()), key(), |_| {}).err().unwrap();
     assert!(matches!(missing, JournalOpenError::Missing { next: 0, .. }), "{missing}");
 }

@@ -290,21 +290,8 @@ pub(crate) fn background_step(commit_bytes: u64) -> u64 {
     commit_bytes.saturating_mul(8).clamp(1 << 20, 16 << 20)
 }
 
-/// Parses the index of a file's first entry from its name.
-pub(crate) fn first_of(path: &Path, extension: &str) -> Option<u64> {
-    let is_ours = path.extension().is_some_and(|found| found == extension);
-    is_ours.then(|| path.file_stem()?.to_str()?.parse().ok())?
-}
-
-/// Returns the path of the file whose first entry is `first`.
-pub(crate) fn path(dir: &Path, first: u64, extension: &str) -> PathBuf {
-    dir.join(format!("{first:020}.{extension}"))
-}
-
 /// Number of spares that this process has created.
 static SPARES_CREATED: AtomicU64 = AtomicU64::new(0);
-/// Extension of a WAL file.
-pub(crate) const WAL: &str = "wal";
 /// Extension of an incomplete file.
 pub(crate) const UNFINISHED: &str = "unfinished";
 /// Capacity that the encoding buffer retains, in bytes: enough for a few hundred messages.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_codec::Receipt;
 use cmtp_codec::journal::{ALIGN, Commit, HEADER, PREFIX};
+use cmtp_journal::files;
 use cmtp_spec::JournalMode;
 use parking_lot::{Mutex, RwLock};
 use rustix::io::Errno;
@@ -344,7 +345,7 @@ impl Writer {
         let (first, capacity) = (self.committer.next, self.segment_bytes.max(needed));
         // The size of the next file is not known yet.
         self.batcher.set_lease(None);
-        let path = wal::path(&self.dir, first, wal::WAL);
+        let path = files::path(&self.dir, first, files::WAL);
         // The old file must be fully durable before anything is written to the new one.
         if let Err(error) = self.committer.wal.sync() {
             self.fail(&error);

@@ -4,15 +4,17 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use cmtp_codec::Digest;
-use cmtp_codec::log::Tile;
+use cmtp_codec::log::{Tile, read_bundle};
 use data_encoding::HEXLOWER;
 use tlog_tiles::TileReader;
 use tlog_tiles::tlog::{Error, HASH_SIZE};
 
+use crate::storage::journal::EntryBytes;
 use crate::storage::log::edge::TileFile;
 
 /// The directory of one log, `DATA/log/NUMBER`. Its contents can be served as static files.
@@ -96,6 +98,22 @@ impl LogDir {
         create_dirs(&self.0.join(subdirectory))?;
         write_public(&self.file(subdirectory, name), bytes)?;
         File::open(self.0.join(subdirectory))?.sync_all()
+    }
+
+    /// Reads `entries` from the bundles of the checkpoint of `size`. They are not verified.
+    pub(crate) fn entries(&self, size: u64, entries: Range<u64>) -> Option<Vec<EntryBytes>> {
+        let mut found = Vec::new();
+        let mut next = entries.start;
+        while next < entries.end {
+            let tile = Tile::of_leaf(next, size);
+            let read = |tile: Tile| fs::read(self.0.join(tile.bundle_path()));
+            let bundle = read_bundle(&read(tile).or_else(|_filled| read(tile.full())).ok()?)?;
+            let rest =
+                bundle.get((next % Tile::FULL as u64) as usize..).filter(|it| !it.is_empty())?;
+            found.extend(rest.iter().zip(next..entries.end).map(|(entry, _)| *entry));
+            next = entries.start + found.len() as u64;
+        }
+        Some(found)
     }
 
     /// Reads a tile's hashes. For a partial tile that has since been filled, reads the start of the

@@ -4,6 +4,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::mem::discriminant;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use tlog_tiles::tlog::{self, check_tree, prove_tree};
 use tokio::sync::watch;
 
+use crate::storage::journal::Check;
 use crate::storage::journal::{EntryBytes, Follower};
 use crate::storage::log::cosigned::RecentCheckpoints;
 use crate::storage::log::cosigners::Cosigners;
@@ -324,10 +326,35 @@ fn from_files(dir: &LogDir, journal: &Follower, size: u64) -> io::Result<Edge> {
         hashes = number;
     }
     let bundle = usize::try_from(size % full).unwrap_or(0);
-    let entries = journal.entries(size - bundle as u64, bundle)?;
-    Edge::restore(size, levels, entries).ok_or_else(|| {
+    let last = size - bundle as u64..size;
+    let restore = |entries| Edge::restore(size, levels.clone(), entries);
+    let edge = match journal.entries(last.start, bundle).map(restore) {
+        Ok(Some(edge)) => Some(edge),
+        _ => restore(without_damage(dir, journal, last)?),
+    };
+    edge.ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "a tile has the wrong number of hashes")
     })
+}
+
+/// [JRN-24] Reads the log's `last` entries from the journal, but takes damaged ones from the log's own bundle.
+fn without_damage(
+    dir: &LogDir,
+    journal: &Follower,
+    last: Range<u64>,
+) -> io::Result<Vec<EntryBytes>> {
+    let mut entries = Vec::new();
+    let mut next = last.start;
+    while next < last.end {
+        let item = journal.item(next, Check::Signature)?;
+        let part = next..item.entries().end.min(last.end);
+        next = part.end;
+        entries.extend(match item.into_commit() {
+            Ok(_) => journal.entries(part.start, (part.end - part.start) as usize)?,
+            Err(damage) => dir.entries(last.end, part).ok_or(damage)?,
+        });
+    }
+    Ok(entries)
 }
 
 /// Number of entries read at a time.

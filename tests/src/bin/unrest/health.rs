@@ -164,7 +164,11 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
     });
     assert_eq!(head.contains(" 503 "), refuses, "{head}: {text}");
     let is_known = |line: &str| {
-        let mut words = Subject::ALL.iter().map(|subject| subject.words()).chain(["ok", SESSION]);
+        let mut words = Subject::ALL.iter().map(|subject| subject.words()).chain([
+            "ok",
+            SESSION,
+            "warning: the journal's disk has only",
+        ]);
         words.any(|words| line.starts_with(words)) || line.ends_with(NO_SPACE)
     };
     assert!(text.lines().all(is_known), "{text}");

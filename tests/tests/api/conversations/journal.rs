@@ -24,7 +24,8 @@ fn search_finds_masked_text_and_text_that_spans_entries() {
         [("dexter", true), ("mandark", true), ("terark", false), ("dexping", false)]
     {
         for command in ["grep", "search"] {
-            let found = audit(&duplex, command, &["--text", text, "--json"]).succeeded().out();
+            let found =
+                audit(&duplex, command, &[&format!("--text={text}"), "--json"]).succeeded().out();
             assert_eq!(found.lines().count(), usize::from(is_found), "{command} {text}: {found}");
             assert_eq!(found.replace('-', "").contains(&id.replace('-', "")), is_found);
         }
@@ -145,7 +146,7 @@ fn private_chat(mut chat: Conversation) -> Conversation {
 }
 
 fn has(duplex: &Duplex, text: &str) -> bool {
-    !audit(duplex, "grep", &["--text", text]).succeeded().stdout.is_empty()
+    !audit(duplex, "grep", &[&format!("--text={text}")]).succeeded().stdout.is_empty()
 }
 
 #[track_caller]

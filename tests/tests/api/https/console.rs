@@ -4,6 +4,7 @@ mod access;
 mod bodies;
 mod downloads;
 mod erasure;
+mod filters;
 mod gaps;
 mod lists;
 mod live;
@@ -146,7 +147,7 @@ impl Console {
     fn summaries(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(self.scene.node.data().join("summaries")).unwrap();
         let files = files.map(|file| file.unwrap().path());
-        files.filter(|it| !it.file_name().unwrap().to_str().unwrap().starts_with('.')).collect()
+        files.filter(|it| !it.file_name().unwrap().to_str().unwrap().contains('.')).collect()
     }
 }
 

@@ -362,6 +362,58 @@ fn no_reader_misses_a_commit_whose_bit_flips_while_the_node_runs() {
 }
 
 #[test]
+fn a_damaged_entry_is_not_served_as_a_proof() {
+    // [JRN-24]
+    let mut public = Public::new("");
+    let links = ["GET /a", "GET /b", "GET /c"].map(|line| public.link(&public.call(line)));
+    let calls = entries(&public.scene.node).into_iter().filter(|it| it["type"] == "exchange");
+    let calls = Vec::from_iter(calls.map(|it| it["index"].as_u64().unwrap()));
+    // An erasure moves the log, so that the entries have their own file.
+    let node = &mut public.scene.node;
+    node.cmtpd(&["erase", "--forget", "--yes", &calls[calls.len() - 1].to_string()]).succeeded();
+    let path = first_wal(node.data()).with_extension("entries");
+    let intact = fs::read(&path).unwrap();
+    // The type, the opcode, the flags, the status, the layers, the time, the ID and the seal.
+    for offset in [1, 3, 5, 7, 11, 19, 20, 40] {
+        let mut damaged = intact.clone();
+        damaged[calls[calls.len() - 3] as usize * 68 + offset] ^= 1;
+        fs::write(&path, damaged).unwrap();
+        assert!(public.get(&links[0]).status() >= 500, "{offset}");
+        public.proof(&links[1]);
+    }
+    let node = &mut public.scene.node;
+    node.await_log("00000000000000000000.entries is damaged");
+    node.stop();
+    node.cmtpd(&["journal", "check", "--repair"]).succeeded();
+    node.restart();
+    public.proof(&links[0]);
+}
+
+#[test]
+fn a_link_tells_a_zeroed_key_from_an_erased_one() {
+    // [JRN-24]
+    let public = Public::new("");
+    let links = ["GET /a", "GET /b", "GET /c"].map(|line| public.link(&public.call(line)));
+    let node = &public.scene.node;
+    let calls = entries(node).into_iter().filter(|it| it["type"] == "exchange");
+    let calls = Vec::from_iter(calls.map(|it| it["index"].as_u64().unwrap()));
+    let [.., zeroed, _, erased] = calls[..] else { panic!("{calls:?}") };
+    node.cmtpd(&["erase", "--redact", "--yes", &erased.to_string()]).succeeded();
+    let path = first_wal(node.data()).with_extension("keys");
+    let intact = fs::read(&path).unwrap();
+    for part in [0..32, 32..64, 0..64] {
+        let mut damaged = intact.clone();
+        damaged[zeroed as usize * 64..][part].fill(0);
+        fs::write(&path, damaged).unwrap();
+        assert_eq!(links.each_ref().map(|it| public.get(it).status()), [503, 200, 410]);
+    }
+    node.await_log("00000000000000000000.keys is damaged");
+    // Without a copy, an erasure is the way to accept the loss.
+    node.cmtpd(&["erase", "--forget", "--yes", &zeroed.to_string()]).succeeded();
+    assert_eq!(public.get(&links[0]).status(), 410);
+}
+
+#[test]
 fn an_erasure_is_incomplete_until_a_start_discards_a_damaged_last_commit() {
     // [JRN-7]
     let mut public = Public::new("");

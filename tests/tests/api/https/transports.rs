@@ -88,7 +88,9 @@ impl Shop {
 
     fn search(&self, text: &str) -> String {
         let mut search = self.public.scene.home.command();
-        search.args(["audit", "search", "--text", text]).arg(self.public.scene.node.data());
+        search
+            .args(["audit", "search", &format!("--text={text}")])
+            .arg(self.public.scene.node.data());
         search.output().unwrap().out()
     }
 }

@@ -6,6 +6,7 @@ mod fields;
 mod gap;
 mod part;
 mod pattern;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ pub use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::part::Part;
 pub(crate) use crate::conversation::search::pattern::folded;
 use crate::conversation::search::pattern::{Pattern, Window};
+pub use crate::conversation::search::terms::Terms;
 
 /// A search through the bodies of one message, in bounded memory.
 ///
@@ -69,6 +71,15 @@ impl TextSearch {
         }
     }
 
+    /// Finds nothing, but adds to `terms` those of each text that a search for ASCII text would find, in any case.
+    /// It has the gaps of such a search.
+    #[doc(hidden)]
+    pub fn collecting(terms: Terms) -> Self {
+        let mut search = Self::any_of([b""; 0]).ignore_case();
+        search.pattern.terms = Some(terms);
+        search
+    }
+
     /// Ignores text that is part of a longer word. A word consists of the bytes for which `continues`
     /// is true.
     #[must_use]
@@ -96,8 +107,10 @@ impl TextSearch {
     #[doc(hidden)]
     pub fn is_header_name(&self, link: &Link) -> bool {
         let Some(layer) = link.layer() else { return false };
-        let fields = layer.fields().filter(|field| fields::content(layer, field).is_some());
-        fields.filter_map(header_name).any(|name| self.pattern.equals(name.as_bytes()))
+        layer.fields().any(|field| {
+            header_name(field).is_some_and(|name| self.pattern.equals(name.as_bytes()))
+                && fields::content(layer, field).is_some()
+        })
     }
 
     /// Returns whether any field of the layer has the text.
@@ -109,7 +122,12 @@ impl TextSearch {
     /// headers. It skips those with which the node names the user and routes the call.
     pub fn is_in_content_fields(&self, link: &Link) -> bool {
         let Some(layer) = link.layer() else { return false };
-        layer.fields().filter_map(|field| fields::content(layer, field)).any(|it| self.is_in(it))
+        layer.fields().any(|field| {
+            // Parsing a target takes longer than searching it.
+            let may_match =
+                field.name.index() != Some(FieldIndex::TARGET) || self.is_in(&field.value);
+            may_match && fields::content(layer, field).is_some_and(|it| self.is_in(it))
+        })
     }
 
     /// Returns whether a field that names the user has the text.

@@ -32,6 +32,7 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
     rows.extend(
         journal.retention.map(|it| ("retention", format!("calls expire after {}", span(it)))),
     );
+    rows.extend(journal.filter_lag.map(|lag| ("search", filters(lag, journal.entries))));
     rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "not responding".to_owned(), disk)));
     rows.extend(log(&snapshot.log));
     rows.push(("keys", keys(&snapshot.keys, *now)));
@@ -62,6 +63,14 @@ fn requests(requests: &Requests) -> Vec<(&'static str, String)> {
         rows.push(("latency", format!("p50 {p50}, p99 {p99}")));
     }
     rows
+}
+
+fn filters(lag: u64, entries: u64) -> String {
+    if lag == 0 {
+        return "the Bloom filters are up to date".to_owned();
+    }
+    let share = 100 * u128::from(entries.saturating_sub(lag)) / u128::from(entries.max(1));
+    format!("Bloom filters cover {share} % of the journal; the rest is scanned")
 }
 
 fn disk(disk: &Disk) -> String {

@@ -60,6 +60,9 @@ pub(crate) struct JournalStatus {
     /// The age at which calls expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<u64>,
+    /// The number of entries that lack Bloom filters, if the node has a console.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) filter_lag: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,6 +122,7 @@ impl Snapshot {
                 entries: count("cmtpd_journal_length"),
                 size: size(&data.join(JOURNAL)),
                 retention: status.settings.and_then(|it| it.retention_age),
+                filter_lag: samples.count("cmtpd_filter_lag"),
             },
             disk: samples
                 .count("cmtpd_disk_free_bytes")

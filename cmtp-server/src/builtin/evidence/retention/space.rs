@@ -19,12 +19,21 @@ struct Usage {
     free: usize,
     /// Bytes that may expire later.
     left: usize,
+    /// Whether a commit is damaged. A rewrite would lose its place.
+    is_damaged: bool,
 }
 
 impl Space {
     /// Starts to count the file whose first entry is `first`.
     pub(super) fn begin(&mut self, first: u64) {
         self.files.insert(first, Usage::default());
+    }
+
+    /// Keeps the file with the entry `at` from being rewritten, and from counting as swept.
+    pub(super) fn set_damaged(&mut self, at: u64) {
+        if let Some(usage) = self.file_of(at) {
+            usage.is_damaged = true;
+        }
     }
 
     /// Counts bytes of the entry `at`.
@@ -46,6 +55,9 @@ impl Space {
     pub(super) fn take_compactable(&mut self) -> Vec<u64> {
         let mut compactable = Vec::new();
         self.files.retain(|&first, usage| {
+            if usage.is_damaged {
+                return true;
+            }
             if is_worth_compacting(usage.free, usage.left) {
                 compactable.push(first);
                 usage.free = 0;

@@ -3,12 +3,13 @@
 //! Invariant: rebuilding the index from the remaining entries and the notes must reproduce the
 //! node's current index.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 use std::{io, mem};
 
 use cmtp_codec::journal::{Commit, Expiry, Hidden, Record};
 use cmtp_codec::{Digest, Entry};
+use cmtp_journal::{DamagedFile, Gap, Item, OpenMessages, Remains};
 use cmtp_spec::{EntryType, Opcode, Status};
 
 use crate::builtin::contracts;
@@ -21,7 +22,7 @@ use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::service::order::View;
 use crate::storage::index::Row;
-use crate::storage::journal::Journal;
+use crate::storage::journal::{History, Journal};
 use crate::storage::writes;
 
 /// A sweep in progress.
@@ -39,6 +40,20 @@ pub(super) struct Sweep {
     last: BTreeMap<Digest, u64>,
     due: Due,
     pub(super) space: Space,
+    damage: Damage,
+}
+
+/// [RET-7] The messages that damage keeps from expiring.
+#[derive(Default)]
+struct Damage {
+    open: OpenMessages,
+    /// The first entries of the messages that have a damaged entry.
+    held: HashSet<u64>,
+    /// Any message that is open at this entry may have a piece of which nothing is known.
+    held_before: u64,
+    /// The first unreadable entry that may have written to the index. A later write may replace its rows, and
+    /// must still do so after a repair.
+    lost_write: Option<DamagedFile>,
 }
 
 /// The work that one expiry note covers.
@@ -56,7 +71,8 @@ pub(super) struct Due {
 impl Sweep {
     pub(super) fn new(state: State, settings: RetentionSettings, now: u64) -> Self {
         let (open, outdated, pieces, last, due, space) = Default::default();
-        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, space }
+        let damage = Damage::default();
+        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, space, damage }
     }
 
     /// Returns the time of the newest entry that may expire.
@@ -69,9 +85,41 @@ impl Sweep {
     pub(super) fn read(&mut self, journal: &Journal, first: u64) -> Result<(), RetentionError> {
         self.space.begin(first);
         let unreadable = |source| RetentionError::Unreadable { first, source };
-        for commit in journal.commits_of(first).map_err(unreadable)? {
-            self.commit(&commit.map_err(unreadable)?)?;
+        let history = journal.history();
+        for item in journal.items_of(first).map_err(unreadable)? {
+            let mut item = item.map_err(unreadable)?;
+            self.damage.open.follow(&mut item);
+            match item {
+                Item::Commit(commit) => {
+                    if self.damage.lost_write.is_none()
+                        && let Some(at) = lost_write(&history, &commit).map_err(unreadable)?
+                    {
+                        self.damage.lost_write = Some(history.damaged_key(at));
+                        // [RET-7] Every sweep must meet this write again.
+                        self.space.set_damaged(first);
+                    }
+                    self.commit(&commit)?;
+                }
+                Item::Gap(gap) => self.gap(&gap)?,
+            }
         }
+        Ok(())
+    }
+
+    fn gap(&mut self, gap: &Gap) -> Result<(), RetentionError> {
+        self.space.set_damaged(gap.damage.first);
+        match &gap.remains {
+            Remains::Entries(commit) => {
+                let has_key = |(_, piece): (u64, &Record)| piece.hidden.keys.has_content();
+                if local_writes(commit).any(has_key) {
+                    self.damage.lost_write.get_or_insert_with(|| gap.damage.clone());
+                }
+                return self.commit(commit);
+            }
+            Remains::Records(it) => self.damage.held.extend(it.pieces.iter().map(|it| it.begin)),
+            Remains::Nothing(_) => self.damage.held_before = gap.damage.entries.end,
+        }
+        self.damage.lost_write.get_or_insert_with(|| gap.damage.clone());
         Ok(())
     }
 
@@ -83,11 +131,19 @@ impl Sweep {
                 self.space.add(at, 1);
             }
             self.space.add(at, ciphertext_size(piece));
-            if piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)? {
+            // A repair can give the earlier pieces of an expired message their keys again.
+            let ends_keyed = piece.entry.ends_message() && self.open.contains_key(&piece.begin);
+            let is_done = piece.hidden.keys == Hidden::EMPTIED.keys && !ends_keyed;
+            if is_done || self.piece(at, piece)? {
                 self.space.free(at, ciphertext_size(piece));
             }
         }
         Ok(())
+    }
+
+    /// Returns the damage after which no write to State, a channel or a contract has expired.
+    pub(super) const fn lost_write(&self) -> Option<&DamagedFile> {
+        self.damage.lost_write.as_ref()
     }
 
     /// Whether enough is due for a note.
@@ -112,6 +168,9 @@ impl Sweep {
     /// Processes a piece, and returns whether its message expires with it.
     fn piece(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
         let entry = &piece.entry;
+        if self.damage.lost_write.is_some() && is_local_write(at, piece) {
+            return Ok(false);
+        }
         if entry.entry_type == EntryType::CHANGES {
             return Ok(self.changes_expire(at, piece)?);
         }
@@ -121,6 +180,9 @@ impl Sweep {
             return Ok(false);
         }
         let before = self.open.remove(&piece.begin).unwrap_or_default();
+        if piece.begin < self.damage.held_before || self.damage.held.contains(&piece.begin) {
+            return Ok(false);
+        }
         // [MSH-23] The rejection of a forwarded write may have claimed its id, too.
         let is_write = entry.entry_type == EntryType::OUTCOME || entry.claims_id();
         // [RET-2] A message must be two `id-window` old. By then, IDM-3 rejects its id.
@@ -255,6 +317,30 @@ impl Sweep {
     fn before(&self, age: Duration) -> u64 {
         self.now.saturating_sub(micros(age))
     }
+}
+
+/// Returns the first write in `commit` whose key is lost.
+fn lost_write(history: &History, commit: &Commit) -> io::Result<Option<u64>> {
+    for (at, piece) in local_writes(commit) {
+        // The note of an expiry has a value's last version, but not the rows of a contract or a group.
+        let has_rows =
+            piece.entry.entry_type == EntryType::CHANGES || piece.entry.opcode == Opcode::EW;
+        let is_zeroed = has_rows && !piece.hidden.keys.has_content() && !history.is_erased(at)?;
+        if is_zeroed || history.check_decryption(at, piece).is_err() {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the piece of entry `at` may have changed State, a channel or a contract.
+fn is_local_write(at: u64, Record { entry, begin, .. }: &Record) -> bool {
+    let is_local = entry.entry_type == EntryType::OUTCOME && *begin == at;
+    is_local && !is_permanent(entry) || entry.entry_type == EntryType::CHANGES
+}
+
+fn local_writes(commit: &Commit) -> impl Iterator<Item = (u64, &Record)> {
+    (commit.first..).zip(&commit.pieces).filter(|(at, piece)| is_local_write(*at, piece))
 }
 
 /// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful

@@ -59,8 +59,8 @@ export class List {
     showEnd(link("Stop", () => stop.abort()), progress);
     try {
       do {
-        await this.loadPage(AbortSignal.any([this.signal, stop.signal]));
-        progress.textContent = `${reached() || "Searching"}…`;
+        const reason = await this.loadPage(AbortSignal.any([this.signal, stop.signal]));
+        progress.textContent = `${reached() || "Searching"}…${reason ? ` (${reason})` : ""}`;
       } while (!this.pages.isDone && shownItems().length < wanted && !(isId && this.calls.size > 0));
     } catch (error) {
       if (this.signal.aborted) return;
@@ -74,7 +74,10 @@ export class List {
     if (isLooks(this.api.name) && this.notes.unsearched > 0) one("#unsearched").setAttribute("open", "");
   }
 
-  /** @param {AbortSignal} signal */
+  /**
+   * Returns the reason that the search is slow, if there is one.
+   * @param {AbortSignal} signal
+   */
   async loadPage(signal) {
     const { notes, pages } = this;
     const counted = pages.unsearched;
@@ -89,6 +92,7 @@ export class List {
     for (const node of page.missing_nodes ?? []) notes.missing.set(node.number, node);
     this.add(page.calls);
     notes.show();
+    return page.scan_reason;
   }
 
   /**

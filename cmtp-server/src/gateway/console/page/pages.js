@@ -45,7 +45,7 @@ export class Pages {
    * Returns the next page. No call that a later page has is newer than its calls.
    * @param {Record<string, string>} query
    * @param {AbortSignal} signal
-   * @returns {Promise<{ calls: Call[], unsearched: Call[], live?: string, expired_before?: string, notes?: string[], missing_nodes?: MissingNode[] }>}
+   * @returns {Promise<{ calls: Call[], unsearched: Call[], live?: string, expired_before?: string, notes?: string[], scan_reason?: string, missing_nodes?: MissingNode[] }>}
    */
   async next(query, signal) {
     const [source] = this.unfinished;

@@ -29,14 +29,19 @@ pub(super) struct JournalRecords {
 
 pub(super) fn open(pipeline: &Pipeline, query: &Query) -> Result<Pieces, Missing> {
     let (journal, Link { id, index, .. }) = (&pipeline.ledger.journal, query.link);
-    let entry = journal.follow().entries(index, 1)?.first().and_then(Entry::from_bytes);
+    if index >= journal.entries() {
+        return Err(Missing::Lost);
+    }
+    // [JRN-24] A damaged entry must not pass for that of another message.
+    let commit = journal.follow().commit(index)?;
+    let piece = commit.pieces.get((index - commit.first) as usize);
     // [DOR-24] After a restore, the index may be that of another message.
-    let entry =
-        entry.filter(|it| it.is_of_message() && it.message_id == id).ok_or(Missing::Lost)?;
+    let piece = piece.filter(|it| it.entry.is_of_message() && it.entry.message_id == id);
+    let &Record { entry, begin, .. } = piece.ok_or(Missing::Lost)?;
     if entry.time > query.until {
         return Err(Missing::Forged);
     }
-    let begin = journal.follow().piece(index)?.begin;
+    piece.into_iter().try_for_each(|it| journal.follow().check_key(index, it))?;
     let mut found = VecDeque::from([begin]);
     let segments = match entry.entry_type {
         EntryType::SEGMENT | EntryType::INTENT => {
@@ -74,8 +79,12 @@ impl JournalRecords {
                 let own = read.filter(|(_, (record, _))| record.begin == self.begin);
                 self.read.extend(own.map(|(index, (record, receipt))| (index, record, receipt)));
             }
-            if let Some(record) = self.read.pop_front() {
-                return Ok(Some(record));
+            if let Some((index, record, receipt)) = self.read.pop_front() {
+                // Any other key is checked by its use.
+                if !record.hidden.keys.has_content() || !record.hidden.keys.has_cores() {
+                    self.journal.follow().check_key(index, &record)?;
+                }
+                return Ok(Some((index, record, receipt)));
             }
             if self.searched >= until {
                 return Ok(None);

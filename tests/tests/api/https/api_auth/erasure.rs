@@ -1,8 +1,8 @@
 //! Search and erasure by the users that an API names.
 
-use std::process::Output;
+use std::process::{Command, Output, Stdio};
 
-use cmtp_tests::OutputExt;
+use cmtp_tests::{OutputExt, binary};
 
 use super::AUTH_API;
 use crate::api::client::Call;
@@ -92,6 +92,27 @@ fn an_erasure_takes_the_unnamed_calls_of_a_credential_that_nobody_shares() {
     let public = Public::with_customers();
     public.erase(&["--user", "api/acme"]).succeeded();
     assert_eq!(public.left(), [0, 8, 2, 2, 2]);
+}
+
+#[test]
+fn an_erasure_takes_the_calls_that_end_while_it_makes_its_plan() {
+    let public = Public::open("");
+    let call = |path: &str, size: usize| {
+        public.named(with("sk_1", &format!("POST {path}")).body("x".repeat(size)), "acme");
+    };
+    (0..10).for_each(|_| call("/early", 200_000));
+    let mut erase = Command::new(binary("cmtpd"));
+    erase.args(["erase", "--forget", "--yes", "--user", "api/acme", "--writes", "--data"]);
+    let mut erase = erase.arg(public.scene.node.data()).stdout(Stdio::null()).spawn().unwrap();
+    let mut count = 0;
+    while erase.try_wait().unwrap().is_none() {
+        call(&format!("/{count}"), 1);
+        count += 1;
+    }
+    // Only the calls after its last selection are left.
+    let left = Vec::from_iter(public.users().into_iter().map(|(path, _)| path));
+    let last = Vec::from_iter((count - left.len().min(count)..count).map(|it| format!("/{it}")));
+    assert_eq!(left, last, "{count} calls");
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cmtp_tests::{files, python, stdout_of};
+use cmtp_tests::{OutputExt, files, python, stdout_of};
+use serde_json::Value;
 
 use super::super::super::duplex::scene::{ACCEPT, handshake};
 use super::super::super::message::Message;
@@ -96,11 +97,37 @@ fn a_download_breaks_off_if_the_journal_is_unreadable() {
     console.call_as(&console.key, "GET /a");
     console.summarize();
     let records = files(&console.scene.node.data().join("journal"), &["records"]);
+    // [JRN-24] Damage costs only its own calls, and the result lists them.
     fs::File::options().write(true).open(&records[0]).unwrap().set_len(100).unwrap();
+    let list: Value = serde_json::from_slice(&console.get("/shop/calls?text=none").body).unwrap();
+    assert!(list["unsearched"][0]["reason"].to_string().contains("damaged"), "{list}");
+    fs::remove_file(&records[0]).unwrap();
     let list =
         request(&console.admin, "/shop/calls?format=csv&text=ok").try_to(&console.door.address);
     assert!(list.is_err(), "{list:?}");
-    assert_eq!(console.get("/shop/calls?text=absent").status(), 503);
+    assert_eq!(console.get("/shop/calls?text=none").status(), 503);
+}
+
+#[test]
+fn a_list_counts_a_zeroed_key_as_damaged_and_not_as_erased() {
+    // [JRN-24]
+    let console = Console::new(SMALL_SEGMENTS);
+    console.call_as(&console.key, "GET /zeroed");
+    console.call_as(&console.key, "GET /erased");
+    console.summarize();
+    let node = &console.scene.node;
+    let begin = console.search(&["--text", "zeroed"])[0]["begin"].as_u64().unwrap();
+    node.cmtpd(&["erase", "--forget", "--yes", "--text", "/erased"]).succeeded();
+    let path = node.data().join(format!("journal/{:020}.keys", 0));
+    let intact = fs::read(&path).unwrap();
+    let mut damaged = intact.clone();
+    damaged[begin as usize * 64..][..64].fill(0);
+    for (keys, expected) in [(damaged, [1, 1]), (intact, [1, 0])] {
+        fs::write(&path, keys).unwrap();
+        let list = console.get("/shop/calls?text=none");
+        let list: Value = serde_json::from_slice(&list.body).unwrap();
+        assert_eq!(["erased", "damaged"].map(|it| list[it].as_u64().unwrap()), expected, "{list}");
+    }
 }
 
 /// Returns the names in a ZIP file, and its list of calls.

@@ -106,6 +106,9 @@ fn an_expired_call_is_in_no_summary_even_after_a_crash() {
     });
     let old = fs::read(&summary).unwrap();
     assert!(decrypted(data.path(), old.clone()).unwrap().contains("/expires"));
+    let filter = summary.with_extension("filter");
+    until("it has a filter", || super::filters::header(data.path(), &filter));
+    let old_filter = fs::read(&filter).unwrap();
 
     clock.set("+31d");
     until("the call expires", || {
@@ -114,6 +117,8 @@ fn an_expired_call_is_in_no_summary_even_after_a_crash() {
     node.kill();
     fs::write(&summary, &old).unwrap();
     assert_eq!(decrypted(data.path(), old), None);
+    fs::write(&filter, old_filter).unwrap();
+    assert!(super::filters::header(data.path(), &filter).is_none());
     let _node = clock.start(data.path(), &config).unwrap();
     let page = full_page("/shop/calls", |path| send(request(&admin, path))).to_string();
     assert!(

@@ -29,7 +29,7 @@ fn pick<'a>(random: &mut Random, all: &[&'a str]) -> &'a str {
 }
 
 /// Makes calls of every kind. Some streams span several summaries, and one stays open.
-fn make_calls(console: &Console, random: &mut Random) -> impl Sized + use<> {
+pub(super) fn make_calls(console: &Console, random: &mut Random) -> impl Sized + use<> {
     let keys = [console.key.clone(), console.customer("bob")];
     let token = console.scene.node.grant(&console.scene.home.did, &["--scope", "0xS:**"]);
     let long = format!("/v1/orders/7/{}", "a".repeat(600));
@@ -226,5 +226,37 @@ fn an_invalid_filter_is_rejected_and_never_ignored() {
         let response = console.get(&format!("/shop/{path}"));
         let detail = response.problem()["detail"].as_str().unwrap().to_owned();
         assert!(response.status() == 400 && detail.contains(expected), "{path}: {response}");
+    }
+}
+
+#[test]
+fn a_long_search_for_text_lists_its_calls_in_order() {
+    // Both kinds of search share the work between threads after their first calls.
+    let console = Console::new(SMALL_SEGMENTS);
+    let mut random = Random(106);
+    let mut expected = Vec::new();
+    for number in 0..400 {
+        let is_match = random.below(9) == 0;
+        let word = if is_match { "needle" } else { "hay" };
+        // A write has two entries, and its text is in the first.
+        let id = match number % 3 {
+            0 => console
+                .send(&console.call("POST /v1/orders").body(word.as_bytes().to_vec()))
+                .id()
+                .to_owned(),
+            _ => console.call_as(&console.key, &format!("GET /v1/{word}")),
+        };
+        expected.extend(is_match.then(|| id.replace('-', "")));
+    }
+    expected.reverse();
+    let ids = |calls: &[Value], name| {
+        Vec::from_iter(column(calls, name).iter().map(|it| it.replace('-', "")))
+    };
+    assert_eq!(ids(&console.search(&["--text", "needle"]), "message_id"), expected);
+    for limit in [13, 1000] {
+        assert_eq!(
+            ids(&console.calls(&format!("/shop/calls?text=needle&limit={limit}")), "id"),
+            expected
+        );
     }
 }

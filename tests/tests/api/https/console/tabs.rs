@@ -143,7 +143,7 @@ async fn without_https_one_tab_has_every_target_but_no_handshake() {
     let forwarded = mesh.target("0xS:echo");
     let targets = ["0xSW:0x001:color", "0xEW:news", "0xR:list", "0xA:code:list", &forwarded];
     for target in targets {
-        let body = if target.contains("W:") { &["--data", "blue"][..] } else { &[] };
+        let body = if target[..5].ends_with("W:") { &["--data", "blue"][..] } else { &[] };
         ada.cmtp([&["call", &node.url(target), "--token", &mesh.token], body].concat()).succeeded();
     }
     let owner = local.log_in(node);

@@ -18,10 +18,10 @@ impl SearchBudget {
         Self { left: Arc::new(signed(bytes).into()), is_stopped }
     }
 
-    /// Adds `bytes`, unless the budget is spent.
-    pub fn add(&self, bytes: usize) {
+    /// Adds enough to search `bytes` that are not compressed, unless the budget is spent.
+    pub fn add_for_stored(&self, bytes: usize) {
         if !self.is_spent() {
-            self.left.fetch_add(signed(bytes), Ordering::Relaxed);
+            self.left.fetch_add(READINGS * signed(bytes), Ordering::Relaxed);
         }
     }
 
@@ -31,7 +31,8 @@ impl SearchBudget {
         !self.is_spent()
     }
 
-    pub(super) fn is_spent(&self) -> bool {
+    /// Returns whether a search has stopped decoding.
+    pub fn is_spent(&self) -> bool {
         self.left.load(Ordering::Relaxed) < 0 || self.is_stopped.load(Ordering::Relaxed)
     }
 }
@@ -39,3 +40,6 @@ impl SearchBudget {
 fn signed(bytes: usize) -> i64 {
     u32::try_from(bytes).unwrap_or(u32::MAX).into()
 }
+
+/// A body is searched as it is, and after each step that removes escapes.
+const READINGS: i64 = 4;

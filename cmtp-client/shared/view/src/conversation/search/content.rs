@@ -40,7 +40,13 @@ impl ContentSearch<'_> {
         if let Some(own) = body.gap() {
             SearchGap::Body(own.clone()).note(self.gap);
         }
-        if body.any_reading(|reading| self.pattern.is_in(reading)) {
+        let mut is_found = false;
+        // Each further reading would be made in vain.
+        body.any_reading(|reading| {
+            is_found = self.pattern.is_in(reading);
+            is_found || self.pattern.is_spent()
+        });
+        if is_found {
             return true;
         }
         match BodyPart::loosely(body.decoded(), format).filter(|_| !at.is_nested) {

@@ -4,6 +4,7 @@ use crate::body_text::{BodyText, LayerFormat};
 use crate::conversation::search::content::{ContentSearch, Context, file_coding, has_parts};
 use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::pattern::{Pattern, Window};
+use crate::conversation::search::terms::Terms;
 
 /// A body that arrives in pieces.
 ///
@@ -49,7 +50,7 @@ impl Part {
             self.stop_decoding();
             return true;
         }
-        let overlap = pattern.length() * EXPANSION_MAX;
+        let overlap = pattern.length().max(Terms::TEXT_MAX) * EXPANSION_MAX;
         for chunk in bytes.chunks(SLICE) {
             if self.is_released {
                 break;

@@ -8,6 +8,7 @@ use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
 use crate::conversation::search::budget::SearchBudget;
+use crate::conversation::search::terms::Terms;
 
 /// The texts to find, and the rules for a match.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub(super) struct Pattern {
     /// For a whole word: whether a byte belongs to a word.
     pub(super) continues: Option<fn(u8) -> bool>,
     pub(super) budget: Option<SearchBudget>,
+    /// It gets all bytes that are compared with the texts.
+    pub(super) terms: Option<Terms>,
     ignores_case: bool,
     /// Whether all texts were typed in ASCII.
     is_ascii: bool,
@@ -36,7 +39,7 @@ impl Pattern {
         let finders = texts.into_iter().map(|text| Finder::new(text.as_ref()).into_owned());
         let finders: Arc<[_]> = finders.collect();
         let is_ascii = finders.iter().all(|finder| finder.needle().is_ascii());
-        Self { finders, continues: None, budget: None, ignores_case: false, is_ascii }
+        Self { finders, continues: None, budget: None, terms: None, ignores_case: false, is_ascii }
     }
 
     pub(super) fn ignore_case(&mut self) {
@@ -44,9 +47,10 @@ impl Pattern {
         self.ignores_case = true;
     }
 
-    /// Returns the length of the longest text.
+    /// Returns the length of the longest text, or of a term if there is none.
     pub(super) fn length(&self) -> usize {
-        self.finders.iter().map(|finder| finder.needle().len()).max().unwrap_or_default()
+        let longest = self.finders.iter().map(|finder| finder.needle().len()).max();
+        longest.unwrap_or(Terms::LENGTH)
     }
 
     pub(super) const fn is_ascii(&self) -> bool {
@@ -62,7 +66,14 @@ impl Pattern {
         self.budget.as_ref().is_none_or(|budget| budget.take(bytes))
     }
 
+    fn collect(&self, bytes: &[u8]) {
+        if let Some(terms) = &self.terms {
+            terms.add(bytes);
+        }
+    }
+
     pub(super) fn equals(&self, bytes: &[u8]) -> bool {
+        self.collect(bytes);
         self.finders.iter().any(|finder| finder.needle() == bytes)
     }
 
@@ -81,6 +92,7 @@ impl Pattern {
             return false;
         }
         let bytes = if self.ignores_case { folded(bytes).into() } else { Cow::Borrowed(bytes) };
+        self.collect(&bytes);
         self.finders.iter().any(|finder| {
             self.starts(finder, &bytes).any(|start| {
                 let after = &bytes[start + finder.needle().len()..];
@@ -127,6 +139,7 @@ impl Window {
         // A match that ends earlier was reported with an earlier chunk.
         let first_end = self.tail.len() + usize::from(!is_word);
         self.tail.extend_from_slice(chunk);
+        pattern.collect(&self.tail);
         self.ends_with_word = false;
         let mut is_found = false;
         for finder in pattern.finders.iter() {

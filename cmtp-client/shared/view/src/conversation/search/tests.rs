@@ -1,5 +1,6 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use cmtp_codec::{Field, PublicKey, Salt};
@@ -277,4 +278,99 @@ fn case_is_ignored_in_any_script() {
         let search = TextSearch::new(typed.as_bytes()).ignore_case();
         assert_eq!(run(search, vec![piece(Step::ORIGIN, text.as_bytes())]).0, 1, "{typed}");
     }
+}
+
+type Headers = Vec<(&'static str, &'static str)>;
+
+/// Returns bodies that each have a text in another encoding, with their headers.
+fn encodings(text: &str) -> Vec<(Headers, Vec<u8>)> {
+    let each =
+        |encode: fn(char) -> String| String::from_iter(text.chars().map(encode)).into_bytes();
+    let event = |part: &str| {
+        format!("data: {{\"choices\":[{{\"delta\":{{\"content\":\"{part}\"}}}}]}}\n\n")
+    };
+    let of_type = |value| vec![("content-type", value)];
+    let part = format!("--b\r\ncontent-type: text/plain\r\n\r\n{text}\r\n--b--\r\n");
+    vec![
+        (Vec::new(), text.into()),
+        (Vec::new(), [b"\xdf", text.as_bytes(), b"\xdf"].concat()),
+        (Vec::new(), each(|it| format!("\\u{:04x}", it as u32))),
+        (Vec::new(), each(|it| format!("%25{:02X}", it as u32))),
+        (Vec::new(), gzip(text.as_bytes())),
+        (vec![("content-encoding", "gzip")], gzip(&each(|it| format!("%{:02x}", it as u32)))),
+        (of_type("text/plain; charset=utf-16le"), each(|it| format!("{it}\0"))),
+        (of_type("text/event-stream"), (event(&text[..4]) + &event(&text[4..])).into()),
+        (of_type("multipart/form-data; boundary=b"), part.into()),
+        (
+            vec![("content-type", "application/grpc"), ("grpc-encoding", "gzip")],
+            grpc(1, &gzip(text.as_bytes())),
+        ),
+    ]
+}
+
+fn collected(layers: Vec<Layer>) -> (BTreeSet<u64>, Option<SearchGap>) {
+    let terms = Terms::default();
+    let (matches, gap) = run(TextSearch::collecting(terms.clone()), layers);
+    assert_eq!(matches, 0);
+    (BTreeSet::from_iter(terms.take().unwrap_or_default()), gap)
+}
+
+#[test]
+fn each_text_that_a_search_finds_has_only_collected_terms() {
+    // [LOK-20]
+    let text = "Order-4711 of Ada+B@shop.example";
+    let mut found = 0;
+    for (headers, body) in encodings(text) {
+        for layers in [1, 5, 1000].into_iter().flat_map(|size| calls(&headers, &body, size)) {
+            let (terms, gap) = collected(layers.clone());
+            let parts = (0..=text.len() - 6).step_by(5).map(|start| &text[start..]);
+            for part in parts.chain(["ssorder-4711", "ADA B@SHOP", "content", "never-sent"]) {
+                let search = TextSearch::new(part.as_bytes());
+                for search in [search.clone(), search.ignore_case()] {
+                    let (matches, own_gap) = run(search, layers.clone());
+                    let has_terms = Terms::of(part.as_bytes()).all(|it| terms.contains(&it));
+                    assert!(
+                        if matches > 0 { has_terms } else { own_gap == gap },
+                        "{part} {body:?}"
+                    );
+                    assert!(!has_terms || part != "never-sent");
+                    found += matches.min(1);
+                }
+            }
+        }
+    }
+    assert!(found > 1000, "{found}");
+}
+
+#[test]
+fn a_text_at_the_end_of_a_slice_has_its_terms_collected() {
+    // [LOK-20]
+    let escaped = String::from_iter("order-4711".bytes().map(|it| format!("%{it:02x}")));
+    for before in [(256 << 10) - 20, (512 << 10) - 14, (512 << 10) - 8200] {
+        let body = [&vec![b'!'; before], escaped.as_bytes(), &[b'!'; 20_000]].concat();
+        let (terms, gap) = collected(calls(&[], &body, 1 << 20)[0].clone());
+        assert!(gap.is_none() && Terms::of(b"order-4711").all(|it| terms.contains(&it)));
+    }
+}
+
+#[test]
+fn too_many_terms_give_none() {
+    let terms = Terms::default();
+    let numbers = |count: u32| String::from_iter((0..count).map(|it| format!("{it:06} ")));
+    terms.add(numbers(1000).repeat(500).as_bytes());
+    assert_eq!(terms.take().map(|all| BTreeSet::from_iter(all).len()), Some(1000));
+    terms.add(numbers(500_000).as_bytes());
+    assert_eq!(terms.take(), None);
+}
+
+#[test]
+fn the_terms_of_known_encodings_stay_the_same() {
+    let bodies = encodings("Order-4711").into_iter();
+    let terms =
+        bodies.map(|(headers, body)| collected(calls(&headers, &body, 9)[1].clone()).0.len());
+    assert_eq!(
+        Vec::from_iter(terms),
+        [5, 9, 5, 5, 5, 12, 10, 16, 23, 11],
+        "stored Bloom filters may lack terms now; change the number in their MAGIC"
+    );
 }

@@ -1,9 +1,11 @@
 //! One pass over the commits of a journal, with a progress bar.
 
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use clap::Args;
@@ -11,12 +13,14 @@ use cmtp_client::archive::{Contents, NodeArchive, Seeker};
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Commit, Expired, Expiry};
+use cmtp_codec::journal::{Commit, Expired, Expiry, Record};
+use cmtp_journal::{Cause, DamagedFile, ErasedEntries, LOST_KEYS, files};
 
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::progress;
 use crate::commands::audit::verify::failure;
 use crate::exit::{Failure, Outcome};
+use crate::terminal::say;
 
 /// The journal to read.
 #[derive(Args)]
@@ -46,13 +50,24 @@ impl Source {
 pub(super) struct Commits {
     pub(super) journal: Journal,
     pub(super) progress: Rc<Progress>,
-    /// The journal before its first commit.
-    start: Journal,
+    /// The damage that was met so far, also for use after a search has taken this reader.
+    pub(super) damage: Rc<RefCell<Vec<DamagedFile>>>,
+    /// A second reader, which looks ahead for the entries that record an expiry or an erasure.
+    ahead: Journal,
     /// The commits to return before those of `journal`, after [`Commits::skip_until`].
     notes: VecDeque<Arc<Commit>>,
-    expired: Option<Expired>,
+    expired: Expired,
+    erased: ErasedEntries,
+    /// The index after the last file in which a key of zeros had no erasure.
+    zeroed_until: u64,
+    /// The notes before this time may have been skipped.
+    since: u64,
+    /// Whether `ahead` may have entries left.
+    is_behind: Cell<bool>,
     /// The value of `--keys`.
     keys: Option<PathBuf>,
+    /// Whether a search may skip calls by the node's Bloom filters.
+    pub(super) uses_filters: bool,
 }
 
 impl Commits {
@@ -63,37 +78,42 @@ impl Commits {
         }
         check_unpacked(&source.path)?;
         let journal = open_journal(&source.path, source.keys.clone()).map_err(Failure::usage)?;
-        let (start, progress) = (journal.clone(), Rc::new(progress::bar(&source.path)));
-        Ok(Self {
-            journal,
-            progress,
-            start,
-            notes: VecDeque::new(),
-            expired: None,
-            keys: source.keys.clone(),
-        })
+        let progress = Rc::new(progress::bar(&source.path));
+        Ok(Self { keys: source.keys.clone(), ..Self::new(journal.past_damage(), progress) })
     }
 
     /// Reads one node's archive in S3. The nodes of a fleet share their bar.
     pub(super) fn of_archive(node: NodeArchive, progress: Rc<Progress>) -> Self {
-        let journal = Journal::of_archive(node, 0);
+        Self::new(Journal::of_archive(node, 0), progress)
+    }
+
+    fn new(journal: Journal, progress: Rc<Progress>) -> Self {
         Self {
-            start: journal.clone(),
+            ahead: journal.clone().only_notes(),
             journal,
             progress,
+            damage: Rc::default(),
             notes: VecDeque::new(),
-            expired: None,
+            expired: Expired::default(),
+            erased: ErasedEntries::default(),
+            zeroed_until: 0,
+            since: 0,
+            is_behind: Cell::new(true),
             keys: None,
+            uses_filters: false,
         }
     }
 
-    /// [ARC-21] Omits most commits before `time`, if the journal is in S3. Call it before reading.
+    /// [ARC-21] Omits most commits before `time`. Call it before reading.
     pub(super) fn skip_until(&mut self, time: u64) -> Outcome<()> {
-        let Some(archive) = self.journal.archive().cloned() else { return Ok(()) };
-        let start = Seeker::new(archive.clone()).start_before(time).map_err(bucket::failure)?;
-        self.journal = Journal::of_archive(archive, start.index);
-        self.start = self.journal.clone();
-        self.notes = start.notes.into();
+        if let Some(archive) = self.journal.archive().cloned() {
+            let start = Seeker::new(archive.clone()).start_before(time).map_err(bucket::failure)?;
+            self.journal = Journal::of_archive(archive, start.index);
+            self.notes = start.notes.into();
+        }
+        self.journal.skip_until(time);
+        self.since = time;
+        self.ahead = self.journal.clone().only_notes();
         Ok(())
     }
 
@@ -102,25 +122,111 @@ impl Commits {
         if let Some(note) = self.notes.pop_front() {
             return Ok(Some(Box::new(Arc::unwrap_or_clone(note))));
         }
-        read(&mut self.journal, &self.progress).map_err(|it| explain_keys(it, self.keys.as_deref()))
+        let commit = read(&mut self.journal, &self.progress);
+        if self.damage.borrow().last() != self.journal.damage().last() {
+            self.damage.replace(self.journal.damage().to_vec());
+        }
+        commit.map_err(|it| explain_keys(it, self.keys.as_deref()))
+    }
+
+    /// [JRN-24] Treats a key of zeros as damage, unless an entry erases it. It checks only the records of
+    /// `commit` that are wanted, and only in a node's own directory.
+    pub(super) fn check_keys(&mut self, commit: &mut Commit, is_wanted: impl Fn(&Record) -> bool) {
+        if !self.is_data_directory() {
+            return;
+        }
+        for (index, record) in (commit.first..).zip(&mut commit.pieces) {
+            let is_keyless = record.entry.is_of_message() && !record.hidden.keys.has_content();
+            let is_checked = is_keyless && record.entry.time >= self.since && is_wanted(record);
+            if is_checked && !self.is_erased(index) {
+                record.hidden.keys = LOST_KEYS;
+            }
+        }
+    }
+
+    pub(super) fn is_data_directory(&self) -> bool {
+        self.keys.is_none() && self.journal.has_keys() && self.journal.archive().is_none()
     }
 
     /// Returns whether retention removed the entry at `index`.
-    ///
-    /// Only a later entry says so. The first call therefore reads the whole journal, and keeps one
-    /// bit for each entry.
     pub(super) fn is_expired(&mut self, index: u64) -> bool {
-        let expired = self.expired.get_or_insert_with(|| {
-            let (mut journal, mut expired) = (self.start.clone(), Expired::default());
-            // The main pass reports damage when it gets there.
-            while let Ok(Some(commit)) = read(&mut journal, &self.progress) {
-                let records = (commit.first..).zip(&commit.pieces);
-                let notes = records.filter_map(|(index, record)| Expiry::read(index, record));
-                notes.for_each(|note| expired.note(note));
+        if !self.expired.is_noted(index) && self.is_behind.get() {
+            self.read_notes();
+        }
+        self.expired.is_noted(index)
+    }
+
+    /// Returns whether a later entry erases the entry at `index`, which has no key. If not, it records the damage.
+    fn is_erased(&mut self, index: u64) -> bool {
+        if self.erased.contains(index) || index < self.zeroed_until {
+            return self.erased.contains(index);
+        }
+        // A running node may have erased it just now.
+        self.read_notes();
+        if self.erased.contains(index) {
+            return true;
+        }
+        let files = files::list(self.journal.folder()).unwrap_or_default();
+        self.zeroed_until = files.range(index + 1..).next().map_or(u64::MAX, |(first, _)| *first);
+        // The fault may be in the entry that erases it.
+        let cause = self.erased.unreadable_note_after(index).unwrap_or(index);
+        let first = files.range(..=cause).next_back().map_or(0, |(first, _)| *first);
+        let key = DamagedFile { first, entries: cause..cause + 1, cause: Cause::Key };
+        let damage = self.ahead.damage().iter().find(|it| it.entries.contains(&cause));
+        self.journal.add_damage(damage.unwrap_or(&key));
+        self.damage.replace(self.journal.damage().to_vec());
+        false
+    }
+
+    /// Reads to the end of the journal, because only a later entry says why a key is gone.
+    fn read_notes(&mut self) {
+        self.is_behind.set(false);
+        // The main pass reports errors when it gets there.
+        if self.ahead.reopen().is_err() {
+            return;
+        }
+        while let Ok(Some(commit)) = read(&mut self.ahead, &self.progress) {
+            for (index, record) in (commit.first..).zip(&commit.pieces) {
+                self.erased.add(index, record);
+                Expiry::read(index, record).into_iter().for_each(|it| self.expired.note(it));
             }
-            expired
-        });
-        expired.is_noted(index)
+        }
+    }
+
+    /// Runs `print`, which may wait for a pager for days. Retention continues meanwhile.
+    pub(super) fn print<T>(&self, print: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        let result = self.progress.suspend(|| self.journal.unlocked(print));
+        if started.elapsed() >= RETENTION_TIME_MIN && self.journal.archive().is_none() {
+            self.is_behind.set(true);
+        }
+        result
+    }
+
+    /// Returns the error for a request that was not found, unless damage may have hidden it.
+    pub(super) fn unless_damaged(&self, not_found: Failure) -> Failure {
+        let Some(damage) = self.journal.damage().first() else { return not_found };
+        Failure::invalid(anyhow!("the request was not found, but {damage}"))
+    }
+
+    /// Names each damaged file that was met so far.
+    pub(super) fn warn_of_damage(&self) {
+        self.progress.suspend(|| warn_of_damage(self.journal.damage()));
+    }
+}
+
+pub(super) fn warn_of_damage(damage: &[DamagedFile]) {
+    damage.iter().for_each(|it| say!("cmtp: warning: {it}"));
+}
+
+/// Adds the names of the files with the entry `index`, if `source` is a directory.
+pub(super) fn name_files(failure: Failure, source: &Path, index: u64) -> Failure {
+    let files = files::list(&source.join("journal")).unwrap_or_default();
+    match files::pattern_of(&files, index) {
+        Some(pattern) => {
+            failure.with_advice(&format!("examine journal/{pattern}, which has entry {index}"))
+        }
+        None => failure,
     }
 }
 
@@ -162,3 +268,6 @@ fn read(journal: &mut Journal, progress: &Progress) -> Outcome<Option<Box<Commit
         }
     }
 }
+
+/// Retention takes longer than this to sync its entry and destroy keys. An ordinary write is quicker.
+const RETENTION_TIME_MIN: Duration = Duration::from_micros(500);

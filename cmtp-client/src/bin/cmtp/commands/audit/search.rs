@@ -6,6 +6,7 @@ mod table;
 
 use std::io::{self, IsTerminal};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use clap::Args;
@@ -13,11 +14,13 @@ use cmtp_client::audit::Journal;
 use cmtp_client::audit::search::{
     CommitSource, Filter, Listed, Listing, MissingEntries, Request, search,
 };
+use cmtp_client::audit::summary::DIRECTORY;
+use cmtp_client::audit::summary::bloom::BloomQuery;
 use cmtp_client::program::Progress;
 use cmtp_codec::http::Attribution;
 use cmtp_codec::journal::Commit;
 
-use crate::commands::audit::commits::{Commits, Source};
+use crate::commands::audit::commits::{Commits, Source, name_files, warn_of_damage};
 use crate::commands::audit::search::printer::{Layout, Printer};
 use crate::commands::audit::{bucket, searched_user};
 use crate::exit::{Exit, Failure, Outcome};
@@ -61,6 +64,9 @@ pub(crate) struct Search {
     /// List the requests that were not fully searched, with the reason, instead of the matches.
     #[arg(long)]
     unsearched: bool,
+    /// Read every call, without the Bloom filters of the node's console.
+    #[arg(long)]
+    scan: bool,
     /// On a terminal, show DIDs, targets and opcodes, as in a pipe.
     #[arg(short, long)]
     verbose: bool,
@@ -94,6 +100,10 @@ impl Search {
         if let Some(since) = self.filter.since.filter(|_| !needs_all) {
             journals.iter_mut().try_for_each(|it| it.skip_until(since))?;
         }
+        for it in &mut journals {
+            it.uses_filters = !self.scan && it.is_data_directory();
+        }
+        let started = Instant::now();
         let layout = match (self.json, self.csv) {
             (true, _) => Layout::Json,
             (_, true) => Layout::Csv,
@@ -104,9 +114,12 @@ impl Search {
             journals.iter().any(|it| it.journal.archive().and_then(bucket::number).is_some());
         let mut printer = Printer::new(layout, is_fleet, self.unsearched);
         let listed = if self.unsearched { Listed::Unsearched } else { Listed::Matches };
+        // Only a directory has any, and that is the only source then.
+        let damage = journals.first().map(|it| Rc::clone(&it.damage)).unwrap_or_default();
         let summary = search(&self.filter, journals, listed, &mut printer);
-        // The requests before any damage are still printed.
+        // The requests before an error are still printed.
         printer.flush()?;
+        warn_of_damage(&damage.borrow());
         let summary = summary?;
         if !self.unsearched {
             if summary.matches == 0 {
@@ -118,12 +131,21 @@ impl Search {
         } else if summary.is_complete && summary.unsearched.is_empty() {
             say!("cmtp: the filters could be applied to every request");
         }
-        match summary.first_damaged {
-            Some(index) => Err(Failure::invalid(anyhow!(
-                "{path}: entry {index} can't be decrypted; check that the keys belong to this archive, and run `cmtp audit verify`"
-            ))),
-            None => Ok(Exit::Success),
+        let has_filters = !self.scan && self.source.path.join(DIRECTORY).is_dir();
+        let lacks_terms = self.filter.text.is_some() && BloomQuery::of(&self.filter).is_empty();
+        if has_filters && lacks_terms && started.elapsed() > SLOW_SEARCH {
+            say!("cmtp: note: {}", BloomQuery::SCAN_REASON);
         }
+        if !damage.borrow().is_empty() {
+            return Err(Failure::invalid(anyhow!(
+                "{path}: the journal is damaged, so requests may be missing; run `cmtp audit verify`"
+            )));
+        }
+        let Some(index) = summary.first_damaged else { return Ok(Exit::Success) };
+        let failure = Failure::invalid(anyhow!(
+            "{path}: entry {index} can't be decrypted; check that the keys belong to this archive, and run `cmtp audit verify`"
+        ));
+        Err(name_files(failure, &self.source.path, index))
     }
 
     /// Opens the one journal, or all those of a fleet.
@@ -159,11 +181,17 @@ impl CommitSource for Commits {
     }
 
     fn next_commit(&mut self) -> Outcome<Option<Box<Commit>>> {
-        self.read()
+        let mut commit = self.read()?;
+        commit.iter_mut().for_each(|it| self.check_keys(it, |_| true));
+        Ok(commit)
     }
 
     fn is_expired(&mut self, index: u64) -> bool {
         Self::is_expired(self, index)
+    }
+
+    fn skippable(&mut self) -> Option<&mut Journal> {
+        self.uses_filters.then_some(&mut self.journal)
     }
 }
 
@@ -174,7 +202,7 @@ impl Listing<Commits> for Printer {
 
     /// Stops the search once standard output is closed.
     fn should_continue(&mut self, commits: &Commits) -> Outcome<bool> {
-        Ok(!self.is_due() || commits.progress.suspend(|| self.flush())?)
+        Ok(!self.is_due() || commits.print(|| self.flush())?)
     }
 
     fn warn(&mut self, commits: &Commits, missing: MissingEntries) {
@@ -187,3 +215,5 @@ impl Listing<Commits> for Printer {
         });
     }
 }
+
+const SLOW_SEARCH: Duration = Duration::from_secs(3);

@@ -15,6 +15,7 @@ use clap::{Args, ColorChoice};
 use cmtp_base::clock;
 use cmtp_client::archive::{HeadCheck, NodeArchive, STATE_DIRECTORY, TEST_MARK};
 use cmtp_client::audit::summary::SummaryCheck;
+use cmtp_client::audit::summary::bloom::wrong_filters;
 use cmtp_client::audit::{
     Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_archived, keep_loss,
     read_key_list,
@@ -31,7 +32,7 @@ use cmtp_view::{InvalidCause, ProofVerdict};
 
 use crate::caller::PersonaArgs;
 use crate::commands::audit::bucket::{self, NodeChoice};
-use crate::commands::audit::commits::{check_unpacked, explain_keys};
+use crate::commands::audit::commits::{check_unpacked, explain_keys, name_files};
 use crate::commands::audit::executor::Executor;
 use crate::commands::audit::skipped::Skipped;
 use crate::commands::audit::verdict::Verdict;
@@ -282,6 +283,9 @@ impl Verify {
         let last_time = (audit.entries() > 0).then(|| audit.last_time());
         let (summary, findings) = audit.finish(now).map_err(failure)?;
         found.add(findings);
+        if archive.is_none() && summary.findings == 0 {
+            check_filters(Path::new(&self.source));
+        }
         let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
         let is_witnessed = options.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
         Ok(AuditReport {
@@ -322,6 +326,9 @@ impl Verify {
                 if self.is_url() { without_password(&self.source) } else { self.source.clone() };
             let mut failure = Failure::invalid(anyhow!("{source}: {first}"));
             failure = explain_keys(failure, self.keys.as_deref());
+            if let Some(index) = result.found.shown.iter().find_map(damaged_entry) {
+                failure = name_files(failure, Path::new(&self.source), index);
+            }
             let is_lost = |it: &Finding| matches!(it.what, What::Lost { .. });
             if let Some((home, checkpoint)) = kept
                 && result.found.shown.iter().any(is_lost)
@@ -419,6 +426,21 @@ impl Verify {
     }
 }
 
+/// [LOK-21] Warns of each Bloom filter in a node's `data` directory that could hide a call.
+fn check_filters(data: &Path) {
+    let progress = Progress::new(None);
+    let wrong = wrong_filters(data, |done, all| {
+        progress.update(done as u64, || format!("{done} of {all} Bloom filters"));
+    });
+    drop(progress);
+    for path in wrong {
+        say!(
+            "cmtp: warning: {} differs from the journal, so searches may miss calls; delete it",
+            path.display()
+        );
+    }
+}
+
 /// Fails if the next audit's `baseline` was not stored. A read-only home gets only a note.
 fn check_stored(home: &Home, baseline: &str, stored: Result<(), AuditError>) -> Outcome<()> {
     if stored.is_err() && home.is_read_only() {
@@ -452,6 +474,21 @@ fn read_receipt(file: Bytes, pin: Option<Pin>) -> Outcome<Verified<Replay>> {
 pub(super) fn is_known(node: &PublicKey) -> bool {
     let known = Home::from_env().ok().and_then(|home| KnownNodes::load(&home).ok());
     known.is_some_and(|known| known.holds(node))
+}
+
+/// Returns the entry of a finding that a damaged file can cause.
+const fn damaged_entry(finding: &Finding) -> Option<u64> {
+    match finding.what {
+        What::Files(_)
+        | What::NoEntry
+        | What::OtherLeaf
+        | What::OtherTime
+        | What::OtherRecord
+        | What::NoteGone
+        | What::ErasedSilently
+        | What::ForgottenSilently => finding.index,
+        _ => None,
+    }
 }
 
 pub(super) fn failure(error: AuditError) -> Failure {

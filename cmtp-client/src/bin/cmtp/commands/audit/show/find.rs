@@ -109,7 +109,9 @@ pub(super) fn find(
     }
     let begins = first_entries(source, &entries_of(source, wanted)?)?;
     let mut collector = Collector::new(Commits::open(source)?, begins);
-    collector.run()?;
+    let read = collector.run();
+    collector.commits.warn_of_damage();
+    read?;
     collector.finish()
 }
 
@@ -208,10 +210,8 @@ fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
             }
         }
     }
-    match ids.iter().find(|(_, (_, is_found))| !is_found) {
-        Some((id, _)) => Err(no_message(source, id)),
-        None => Ok(entries),
-    }
+    let Some((id, _)) = ids.iter().find(|(_, (_, is_found))| !is_found) else { return Ok(entries) };
+    Err(commits.unless_damaged(no_message(source, id)))
 }
 
 /// Returns the first entry of the message that each entry belongs to.
@@ -229,7 +229,8 @@ fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
     while let Some(&next) = wanted.last() {
         let Some(commit) = commits.read()? else {
             let last = commits.journal.next_index().saturating_sub(1);
-            return Err(anyhow!("{path}: there is no entry {next}; the last one is {last}").into());
+            let missing = anyhow!("{path}: there is no entry {next}; the last one is {last}");
+            return Err(commits.unless_damaged(missing.into()));
         };
         for (index, record) in (commit.first..).zip(&commit.pieces) {
             if wanted.pop_if(|next| *next == index).is_some() {
@@ -302,7 +303,11 @@ impl Collector {
     fn run(&mut self) -> Outcome<()> {
         loop {
             match self.commits.read() {
-                Ok(Some(commit)) => self.read(&commit)?,
+                Ok(Some(mut commit)) => {
+                    self.commits
+                        .check_keys(&mut commit, |it| self.messages.contains_key(&it.begin));
+                    self.read(&commit)?;
+                }
                 Ok(None) => return Ok(()),
                 Err(failure) if self.has_all() => {
                     self.commits.progress.suspend(|| say!("cmtp: warning: {failure}"));

@@ -1,0 +1,63 @@
+//! [LOK-10] The keys of the Bloom filters that are in use. They exist only in memory, until an erasure in their range.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cmtp_client::audit::summary::bloom::BloomKey;
+use parking_lot::Mutex;
+
+/// A cache, because hashing the record keys would take most of a search's time.
+#[derive(Debug, Default)]
+pub(crate) struct FilterKeys {
+    /// The end of each range and its key, by its first entry.
+    keys: Mutex<BTreeMap<u64, (u64, BloomKey)>>,
+    /// The number of key destructions since the journal was opened.
+    erasures: AtomicU64,
+    /// The number of times that a search has lacked a filter.
+    misses: AtomicU64,
+}
+
+impl FilterKeys {
+    pub(crate) fn get(&self, range: &Range<u64>) -> Option<BloomKey> {
+        self.keys.lock().get(&range.start).map(|(_, key)| *key)
+    }
+
+    /// Keeps a key that was computed after [`Self::erasures`] returned `erasures`, unless it may be outdated.
+    pub(crate) fn insert(&self, range: &Range<u64>, key: BloomKey, erasures: u64) {
+        let mut keys = self.keys.lock();
+        if erasures == self.erasures() {
+            keys.insert(range.start, (range.end, key));
+        }
+    }
+
+    pub(crate) fn remove(&self, range: &Range<u64>) {
+        self.keys.lock().remove(&range.start);
+    }
+
+    /// Records that a search has found no usable filter.
+    pub(crate) fn missed(&self) {
+        self.misses.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a destruction of keys after it happened, and forgets the keys of the ranges that begin in `entries`.
+    pub(super) fn erased(&self, entries: RangeInclusive<u64>) {
+        let mut keys = self.keys.lock();
+        self.erasures.fetch_add(1, Ordering::Release);
+        keys.extract_if(entries, |_, _| true).for_each(drop);
+    }
+
+    pub(super) fn erasures(&self) -> u64 {
+        self.erasures.load(Ordering::Acquire)
+    }
+
+    /// Returns a counter that changes whenever a filter may have been lost.
+    pub(crate) fn losses(&self) -> u64 {
+        self.erasures() + self.misses.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of entries whose filter is in use.
+    pub(crate) fn covered(&self) -> u64 {
+        self.keys.lock().iter().map(|(start, (end, _))| end - start).sum()
+    }
+}
