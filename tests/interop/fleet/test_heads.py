@@ -55,7 +55,7 @@ class Basics(Heads):
         found, size = self.measured("search", "--since", since, "--user", "api_key/ada", "--json")
         self.assertEqual(len(found.splitlines()), 1)
         self.assertLess(size, 2.75 * PART)
-        self.assertNotIn("head", self.audit().stderr)
+        self.assertNotRegex(self.audit().stderr, r"\bhead")
 
 
 class Faults(Heads):
@@ -82,11 +82,11 @@ class Faults(Heads):
 
         intact = {path: self.storage.request("GET", path) for path in heads}
         expected = results()
-        self.assertNotIn("head", self.audit().stderr)
+        self.assertNotRegex(self.audit().stderr, r"\bhead")
         self.storage.request("PUT", heads[1], b"damaged")
         self.remove(heads[-1])
         self.assertEqual(results(), expected)
-        self.assertNotIn("head", self.audit().stderr)
+        self.assertNotRegex(self.audit().stderr, r"\bhead")
         self.remove(*heads[:-1])
         self.assertEqual(results(), expected)
         self.node.start()

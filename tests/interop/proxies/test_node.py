@@ -93,4 +93,4 @@ def test_a_node_reaches_every_other_party(world, servers, squid_log):
     until(lambda: f"POST http://{HOST}/tsr" in squid_log.read_text())
     until(lambda: "chat" in world.attempt("cmtp", "audit", "search", "s3://records/inside", **variables).stdout)
     until(lambda: re.search(r"(?m)^cmtpd_log_unstamped_age_seconds 0(\.0)?$", httpx.get("http://127.0.0.1:8445/metrics").text))
-    assert "WARN" not in node.log.read_text()
+    assert not re.search(r"\bWARN\b", node.log.read_text())

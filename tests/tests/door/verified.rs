@@ -27,18 +27,18 @@ fn only_the_response_to_this_request_verifies() {
         path.to_str().unwrap().to_owned()
     };
     let (echo, id, before) = ("http://d/0xS:echo", uuid(), uuid());
-    let good = save(&door, "good.cmtp", &id, echo, "hi");
-    let yesterday = save(&door, "yesterday.cmtp", &before, echo, "hi");
-    let theirs = save(&other, "theirs.cmtp", &id, echo, "hi");
-    let body = save(&door, "body.cmtp", &uuid(), echo, "ho");
-    let query = save(&door, "query.cmtp", &uuid(), "http://d/0xS:echo?page=2", "hi");
+    let good = save(&door, "good.cmtp", &id, echo, "coffee");
+    let yesterday = save(&door, "yesterday.cmtp", &before, echo, "coffee");
+    let theirs = save(&other, "theirs.cmtp", &id, echo, "coffee");
+    let body = save(&door, "body.cmtp", &uuid(), echo, "toffee");
+    let query = save(&door, "query.cmtp", &uuid(), "http://d/0xS:echo?page=2", "coffee");
     let changed = door.home.file("changed.cmtp").to_str().unwrap().to_owned();
     let mut bytes = fs::read(&good).unwrap();
-    let at = bytes.windows(2).rposition(|it| it == b"hi").unwrap();
+    let at = bytes.windows(6).rposition(|it| it == b"coffee").unwrap();
     bytes[at] ^= 1;
     fs::write(&changed, bytes).unwrap();
 
-    let asked = ["--pin", &node.did, "--asked", "0xS:echo", "--data", "hi"];
+    let asked = ["--pin", &node.did, "--asked", "0xS:echo", "--data", "coffee"];
     let with_id = [&asked[..], &["--id", &id]].concat();
     let page = [&asked[..], &["-H", "http-query: page=2"]].concat();
     let time = ["--pin", &node.did, "--asked", "0xS:time"];

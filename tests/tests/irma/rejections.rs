@@ -147,7 +147,7 @@ fn issuer_check_tests_the_server() {
 fn assert_fails(node: &Node, code: i32, expected: &str) {
     let failed = Login::start(&Home::new(), node, &["--show", "yivi", "--qr-text"]).finish();
     assert!(failed.code == Some(code) && failed.stderr.contains(expected), "{failed:?}");
-    assert!(!failed.stderr.contains("Scan"), "{failed:?}");
+    assert!(!failed.stderr.contains("Scan this code"), "{failed:?}");
 }
 
 #[test]

@@ -6,11 +6,11 @@ use std::process::{Command, Output};
 use cmtp_tests::jetstream::Bridge;
 use cmtp_tests::{Home, NatsServer, binary};
 
-const PASSWORD: &str = "12/hush#hush?hush@hush%z";
+const PASSWORD: &str = "12/hushhush#hushhush?hushhush@hushhush%z";
 
 fn said(output: &Output) -> String {
     let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
-    assert!(!text.contains("hush") && !text.contains("ann:"), "{text}");
+    assert!(!text.contains("hushhush") && !text.contains("ann:"), "{text}");
     text
 }
 
@@ -57,15 +57,15 @@ async fn special_characters_need_no_encoding() {
     for mut node in nodes(&home, &url) {
         let node = Bridge::start(node.env("RUST_LOG", "debug"));
         node.says("connected successfully").await;
-        node.assert_log_lacks("hush");
+        node.assert_log_lacks("hushhush");
     }
 }
 
 #[test]
 fn an_ambiguous_password_is_explained_and_not_shown() {
     let home = Home::empty();
-    let server = NatsServer::start_with(&["--user", "ann", "--pass", "hush%41"]);
-    for password in ["12?hush=hush", "hush?hush=/#", "hush%ff"] {
+    let server = NatsServer::start_with(&["--user", "ann", "--pass", "hushhush%41"]);
+    for password in ["12?hushhush=hushhush", "hushhush?hushhush=/#", "hushhush%ff"] {
         let url = url(&server, password);
         for mut command in nodes(&home, &url).into_iter().chain(clients(&home, &url)) {
             let output = command.output().unwrap();
@@ -73,8 +73,8 @@ fn an_ambiguous_password_is_explained_and_not_shown() {
             assert!(!output.status.success() && said.contains("percent-encode"), "{said}");
         }
     }
-    let [mut literal, _] = clients(&home, &url(&server, "hush%41"));
+    let [mut literal, _] = clients(&home, &url(&server, "hushhush%41"));
     assert!(said(&literal.output().unwrap()).contains("percent-encode that as %25"));
-    let [mut encoded, _] = clients(&home, &url(&server, "hush%2541"));
+    let [mut encoded, _] = clients(&home, &url(&server, "hushhush%2541"));
     assert!(encoded.output().unwrap().status.success());
 }

@@ -66,7 +66,7 @@ fn http_proof_shows_the_exchange_and_hostile_text_stays_text() {
     let (part, changed) = (home.file("part.cmtp"), home.file("changed.cmtp"));
     stdout_of(home.command().arg("disclose").arg(&hostile).arg("-o").arg(&part));
     let mut bytes = fs::read(&hostile).unwrap();
-    let at = bytes.windows(4).rposition(|it| it == b"pay ").unwrap();
+    let at = bytes.windows(7).rposition(|it| it == "pay \u{202e}".as_bytes()).unwrap();
     bytes[at] ^= 1;
     fs::write(&changed, bytes).unwrap();
 

@@ -44,7 +44,7 @@ async fn only_an_authentic_exchange_in_the_log_is_signed() {
     (0..3).for_each(|_| drop(proved_order(&shop)));
 
     let mut changed = kept.to_vec();
-    let at = changed.windows(3).position(|it| it == b"two").unwrap();
+    let at = changed.windows(10).position(|it| it == b"two pounds").unwrap();
     changed[at] ^= 1;
     let mut bare = Unverified::from_stored(kept.clone()).unwrap().into_untrusted();
     bare.seal.proof = None;

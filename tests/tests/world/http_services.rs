@@ -27,7 +27,7 @@ const answer = async (request, response) => {
     const body = Buffer.concat(await request.toArray()).toString();
     if (key && request.headers.authorization !== key) return response.writeHead(401).end("who are you?");
     response.setHeader("x-method", request.method);
-    response.setHeader("set-cookie", "a=b");
+    response.setHeader("set-cookie", "a=for-browsers");
     response.setHeader("content-type", "application/json");
     const { authorization, ...headers } = request.headers;
     response.end(JSON.stringify({ method: request.method, url: request.url, body, headers }));
@@ -149,7 +149,7 @@ fn service_with_an_api_key_is_called_with_every_method() {
         assert_eq!(headers["idempotency-key"].is_null(), method == "GET");
         // No layer contains the key or the headers that only browsers store.
         let saved = text(&fs::read(&file).unwrap());
-        assert!(saved.contains("x-method") && !saved.contains("a=b"));
+        assert!(saved.contains("x-method") && !saved.contains("for-browsers"));
         assert!(!saved.contains("shop-secret-key"));
     }
     let output = fixture.call("0xS:orders:7", &["-X", "DELETE"]);

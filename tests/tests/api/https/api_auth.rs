@@ -190,14 +190,15 @@ fn no_command_promises_a_decision_on_a_user_that_the_api_names() {
 fn each_call_is_attributed_as_far_as_the_node_knows() {
     // [DOR-33] [DOR-34] [DOR-35]
     let public = Public::open("");
+    let token = "sk_1_of_acme";
     let says = "recorded by the node, which says that";
-    let named = public.named(with("sk_1", "GET /named"), "acme");
-    let written = public.named(with("sk_1", "POST /written"), "Zoë B");
-    let unnamed = public.exchange(with("sk_1", "GET /unnamed"), &[]);
+    let named = public.named(with(token, "GET /named"), "acme");
+    let written = public.named(with(token, "POST /written"), "Zoë B");
+    let unnamed = public.exchange(with(token, "GET /unnamed"), &[]);
     let anonymous = public.exchange(Call::new("POST /anonymous"), &[]);
     public.exchange(with("sk_2", "GET /other"), &[]);
-    public.exchange(Call::new("GET /key").header("x-api-key", "sk_1"), &[]);
-    public.scene.exchange(&public.door, with("sk_1", "POST /failed"), |held| {
+    public.exchange(Call::new("GET /key").header("x-api-key", token), &[]);
+    public.scene.exchange(&public.door, with(token, "POST /failed"), |held| {
         held.respond(402, &[("cmtp-user", "acme"), ("connection", "close")], b"");
     });
     assert!(named.values("cmtp-user").is_empty(), "{named}");
@@ -209,7 +210,7 @@ fn each_call_is_attributed_as_far_as_the_node_knows() {
         (&unnamed, &credential, format!("the request had {credential}, which it did not check")),
         (&anonymous, "anonymous", "anonymous asked".to_owned()),
     ] {
-        let file = public.download(response, "sk_1");
+        let file = public.download(response, token);
         let verdict = public.verdict(&file);
         assert!(verdict.contains("the node checked no credentials"), "{verdict}");
         assert!(verdict.contains(&format!("{says} {sentence}")), "{verdict}");
@@ -221,8 +222,8 @@ fn each_call_is_attributed_as_far_as_the_node_knows() {
     assert_eq!(public.user_of("/failed"), "api/acme");
     let others = ["/other", "/key"].map(|path| public.user_of(path));
     assert!(others.iter().all(|it| it.starts_with("credential/") && *it != credential));
-    assert!(!public.scene.journal_has("sk_1"));
-    public.assert_log_lacks("sk_1");
+    assert!(!public.scene.journal_has(token));
+    public.assert_log_lacks(token);
     public.scene.audit();
 }
 

@@ -118,7 +118,10 @@ fn secrets_reach_the_program_and_stay_out_of_the_proof() {
     let arrived = public.scene.upstream.take_one();
     assert_eq!(sent.map(|it| arrived.header(it.0)), sent.map(|it| it.1));
     let proof = door.proof(response.id());
-    assert!(!cmtp_tests::text(&fs::read(&proof).unwrap()).contains("sk-"));
+    let stored = cmtp_tests::text(&fs::read(&proof).unwrap());
+    for secret in ["sk-own", "sk-cookie", "sk-first", "sk-second"] {
+        assert!(!stored.contains(secret), "{secret}");
+    }
     public.scene.verify([proof]);
 }
 

@@ -52,30 +52,39 @@ fn an_audit_names_a_summary_that_hides_calls() {
 fn an_erasure_makes_a_summary_unreadable_even_if_the_node_is_not_running() {
     // [LOK-10] [ERA-9]
     let mut console = Console::new(SMALL_SEGMENTS);
-    console.call_as(&console.customer("zoe"), "GET /patients/zoe");
+    console.call_as(&console.customer("zoemiller"), "GET /patients/zoemiller");
     console.call_as(&console.key, "GET /kept");
     console.summarize();
     let path = console.summaries().into_iter().min().unwrap();
     let old = fs::read(&path).unwrap();
-    assert!(!String::from_utf8_lossy(&old).contains("zoe"));
-    assert!(decrypted(console.scene.node.data(), old.clone()).unwrap().contains("/patients/zoe"));
+    assert!(!String::from_utf8_lossy(&old).contains("zoemiller"));
+    assert!(
+        decrypted(console.scene.node.data(), old.clone()).unwrap().contains("/patients/zoemiller")
+    );
     let erased = console.calls("/shop/calls?path=/patients").remove(0);
 
     console.scene.node.kill();
-    console.scene.node.cmtpd(&["erase", "--user", "api_key/zoe", "--redact", "--yes"]).succeeded();
+    console
+        .scene
+        .node
+        .cmtpd(&["erase", "--user", "api_key/zoemiller", "--redact", "--yes"])
+        .succeeded();
     assert_eq!(
         (fs::read(&path).unwrap() == old, decrypted(console.scene.node.data(), old)),
         (true, None)
     );
     console.scene.node.restart();
     let page = console.json("/shop/calls?limit=1000");
-    assert!(!page.to_string().contains("zoe") && page.to_string().contains("/kept"), "{page}");
+    assert!(
+        !page.to_string().contains("zoemiller") && page.to_string().contains("/kept"),
+        "{page}"
+    );
     assert_eq!(page["erased"], 1);
     assert_eq!(console.get(&proof_of(&erased)).status(), 410);
     let list = console.get("/shop/calls?format=csv").text();
     assert!(list.ends_with("\"erased or expired calls that may match: 1\"\r\n"), "{list}");
     let rebuilt = decrypted(console.scene.node.data(), fs::read(&path).unwrap()).unwrap();
-    assert!(rebuilt.contains("/kept") && !rebuilt.contains("zoe"));
+    assert!(rebuilt.contains("/kept") && !rebuilt.contains("zoemiller"));
 }
 
 #[test]

@@ -84,7 +84,8 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
         let erase = node
             .cmtpd(&["erase", "--forget", "--user", "api_key/ada", "--until", "0s", "--dry-run"])
             .both();
-        assert!(!page.contains("3455999") && !page.contains("3456000"), "a duration of 400 days");
+        let has_duration = |seconds: u32| page.contains(&format!("{seconds}."));
+        assert!(!(34_559_990..34_560_010).any(has_duration), "a duration of 400 days");
         for (text, note) in [
             (&tree, "one of the two times is wrong"),
             (&shown, "by the node's clock"),

@@ -90,15 +90,14 @@ fn the_console_masks_them_and_says_where_they_still_are() {
         (&listed["path"], &listed["masked"]),
         (&"/login?pwd=**********".into(), &true.into())
     );
+    let secrets = ["query-4711", "typed-4711", "issued-4711"];
+    let has_secret = |text: &str| secrets.iter().any(|it| text.contains(it));
     let csv = console.get("/shop/calls?format=csv").text();
-    assert!(
-        !csv.contains("-4711") && csv.contains("the proof and a search still have it"),
-        "{csv}"
-    );
+    assert!(!has_secret(&csv) && csv.contains("the proof and a search still have it"), "{csv}");
     let page = console.json(&format!("{}&format=page&search=clerk", proof_of(listed)));
     let html = format!("{}{}", page["article"], page["matches"]);
     assert_has(&html, &["clerk", "access_token", "***********"]);
-    assert!(page["masked"] == true && !html.contains("-4711"), "{html}");
+    assert!(page["masked"] == true && !has_secret(&html), "{html}");
 }
 
 #[test]

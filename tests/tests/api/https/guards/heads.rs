@@ -212,10 +212,10 @@ fn a_header_that_the_route_sends_has_no_other_spelling() {
     std::fs::write(&role, "viewer").unwrap();
     let public =
         Public::guarded(&format!("send = {{ x-role = {{ file = {:?} }} }}", role.path()), "");
-    let spellings = ["x-role", "x_role", "X.Role"].map(|name| (name, "admin"));
+    let spellings = ["x-role", "x_role", "X.Role"].map(|name| (name, "administrator"));
     let arrived = public.passes(&public.call("GET /").headers(&spellings));
     assert!(
-        arrived.header("x-role") == "viewer" && !arrived.to_string().contains("admin"),
+        arrived.header("x-role") == "viewer" && !arrived.to_string().contains("administrator"),
         "{arrived}"
     );
 }

@@ -17,7 +17,8 @@ pub fn asking(call: Call) -> Call {
 fn the_head_has_nothing_that_a_proxy_would_act_on() {
     // [INL-3] [INL-4]
     let public = Public::new("");
-    let headers = [("cache-control", "max-age=60"), ("location", "/b"), ("set-cookie", "a=sk-1")];
+    let headers =
+        [("cache-control", "max-age=60"), ("location", "/b"), ("set-cookie", "a=sk-first")];
     let mut nonces = Vec::new();
     for (status, outer) in [(201, 200), (302, 200), (404, 404), (503, 200)] {
         let call = asking(public.call("POST /a")).body("the request's body");
@@ -29,12 +30,14 @@ fn the_head_has_nothing_that_a_proxy_would_act_on() {
             ("cache-control", "no-store, no-transform"),
             ("x-accel-buffering", "no"),
             ("cmtp-status", &status.to_string()),
-            ("set-cookie", "a=sk-1"),
+            ("set-cookie", "a=sk-first"),
         ] {
             assert_eq!(response.header(name), value);
         }
         assert!(response.values("location").is_empty(), "{response}");
-        assert!(!response.text().contains("sk-1") && !response.text().contains("request's body"));
+        assert!(
+            !response.text().contains("sk-first") && !response.text().contains("request's body")
+        );
         public.proof(response.header("cmtp-proof"));
         nonces.push(response.header("cmtp-nonce").to_owned());
     }

@@ -33,7 +33,7 @@ fn nothing_runs_without_a_usable_endpoint() {
         ("OTEL_SDK_DISABLED=TRUE", None),
         ("OTEL_TRACES_EXPORTER=none", None),
         ("OTEL_EXPORTER_OTLP_PROTOCOL=grpc", Some("OTLP over gRPC is not supported")),
-        ("OTEL_EXPORTER_OTLP_ENDPOINT=a:hush@localhost:4318", Some("endpoint is invalid")),
+        ("OTEL_EXPORTER_OTLP_ENDPOINT=a:hush-hush@localhost:4318", Some("endpoint is invalid")),
     ] {
         let mut public = Public::observed(CONFIG, &collector.variables(&[variable]));
         public.link(&public.call("GET /").header("traceparent", PARENT));
@@ -43,7 +43,7 @@ fn nothing_runs_without_a_usable_endpoint() {
         let log = public.log();
         assert_eq!(log.contains("no spans"), warning.is_some(), "{variable}: {log}");
         assert!(warning.is_none_or(|it| log.contains(it)), "{log}");
-        public.assert_log_lacks("hush");
+        public.assert_log_lacks("hush-hush");
     }
     assert!(collector.server.take().is_empty());
 }
@@ -122,7 +122,7 @@ fn a_request_to_a_hung_collector_times_out() {
 #[test]
 fn an_outage_of_the_collector_is_logged_once() {
     let address = format!("127.0.0.1:{}", reserve_port());
-    let endpoint = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://a:hush@{address}/");
+    let endpoint = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://a:hush-hush@{address}/");
     let public = Public::observed(CONFIG, &[endpoint, "OTEL_BSP_SCHEDULE_DELAY=50".to_owned()]);
     for _ in 0..3 {
         public.link(&public.call("GET /during"));
@@ -134,7 +134,7 @@ fn an_outage_of_the_collector_is_logged_once() {
     public.await_line("the collector accepts spans again");
     let log = public.log();
     assert_eq!(log.matches("accepts no spans").count(), 1, "{log}");
-    public.assert_log_lacks("hush");
+    public.assert_log_lacks("hush-hush");
     assert!(!log.contains("\"ERROR\""), "{log}");
 }
 

@@ -111,10 +111,8 @@ fn a_terminal_gets_the_call_on_one_line_and_a_cut_has_the_status_of_the_api() {
     };
     let made = public.link_of(public.call("POST /v1/orders"), |it| it.respond(201, &[], b"made"));
     let brief = on_terminal(&made, &[]);
-    assert!(
-        brief.contains("ada POST /v1/orders 201 (API shop)") && !brief.contains("0xS"),
-        "{brief}"
-    );
+    assert!(brief.contains("ada POST /v1/orders 201 (API shop)"), "{brief}");
+    assert!(!brief.contains("0xS:") && !brief.contains("0xSW:"), "{brief}");
     assert_has(&on_terminal(&made, &["-v"]), &["target 0xSW:shop:v1:orders", "0 origin: "]);
 
     let cut = public.stream_of("POST /chat", &["data: 1\n\n"], true);
