@@ -3,10 +3,12 @@
     journal.py FOLDER NODE-DID
 
 Prints one line of JSON and exits 0, or names the first thing that does not hold and exits 1. The frames, hashes and key lists are
-read by the specification's own reader; files, commits and what ties pieces together are read here.
+read by the specification's own reader; files, commits and what ties pieces together are read here. The counts of a pruned journal
+leave out the pruned entries.
 """
 from __future__ import annotations
 
+import base64
 import json
 import re
 import sys
@@ -32,6 +34,11 @@ from session import read_message, read_revoked
 
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
+TILE = 256
+KEPT = 2**63                                         # plus a kept segment's number: the first index in its header
+NUMBER = "(?:0|[1-9][0-9]*)"
+BASE_LINES = (rf"cmtp journal base v0\nnode \S+\nindex {NUMBER}\nlog-start {NUMBER}\n(edge {NUMBER} [A-Za-z0-9+/=]+\n)*(log {NUMBER} {NUMBER}\n)*"
+              rf"(time {NUMBER} {NUMBER}\n)+(kept {NUMBER}( {NUMBER}-{NUMBER})+\n)+signature \S+ [0-9a-f]{{128}}\n")
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
 OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "members", "peers", "peer-keys", "policy", "revoked", "summary", "task", "team")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
@@ -82,16 +89,75 @@ class Commit(NamedTuple):
     pieces: list[Piece]
 
 
+@dataclass
+class Base:
+    """The file `base`. The default is that of a journal that is not pruned."""
+    index: int = 0
+    time: int = 0                                                       # of the entry before `index`
+    logs: list[tuple[int, ...]] = field(default_factory=list)           # first entry and log of each commit that opens one
+    segments: dict[int, list[range]] = field(default_factory=dict)      # the kept entries, by the number of their segment
+    signer: bytes = b""
+
+    @classmethod
+    def read(cls, data: bytes, node: bytes) -> Base:
+        """Verifies the signature. Only the journal's key list can show that the signer is the node."""
+        text = data.decode(errors="replace")
+        require(re.fullmatch(BASE_LINES, text), "base", "it has other lines")
+
+        def lines(name: str) -> list[list[str]]:
+            return [line.split() for line in re.findall(rf"^{name} (.*)$", text, re.MULTILINE)]
+
+        def numbers(name: str) -> list[tuple[int, ...]]:
+            return [tuple(map(int, line)) for line in lines(name)]
+
+        signer, signature = lines("signature")[0]
+        verify_signature(key_of_did(signer), "base", H(data[:data.rindex(b"\nsignature ") + 1]), bytes.fromhex(signature))
+        require(key_of_did(lines("node")[0][0]) == node, "base", "that of another node")
+        [(index,)] = numbers("index")
+        [(log_start,)] = numbers("log-start")
+        edge = (index - 1) // TILE * TILE
+        require(log_start % TILE == 0 and log_start <= edge, "base", "the log starts within a tile, or after the edge")
+        widths = [(level, edge // TILE**level % TILE) for level in range(8)]
+        tiles = [(int(level), len(base64.b64decode(hashes)) / 32) for level, hashes in lines("edge")]
+        require(tiles == [(level, width) for level, width in widths if width], "base", "other tiles than the partial ones at the edge")
+        times = numbers("time")
+        require(all(a[0] < b[0] and a[1] <= b[1] for a, b in zip(times, times[1:])), "base", "the times do not ascend")
+        require(times[-1][0] == index, "base", "the last time is not that of this base")
+        segments = {int(number): read_ranges(" ".join(ranges)) for number, *ranges in lines("kept")}
+        require(len(segments) == len(lines("kept")), "base", "a segment is listed twice")
+        kept = [entries for ranges in segments.values() for entries in ranges]
+        require(all(kept) and all(a.stop <= b.start for a, b in zip(kept, kept[1:])), "base", "the kept entries do not ascend")
+        require(kept[-1].stop <= index, "base", "a kept entry is not before the base")
+        base = cls(index, times[-1][1], numbers("log"), segments, key_of_did(signer))
+        require(not any(map(base.is_pruned, range(edge, index))), "PRU-1", "an entry from the edge on is not kept")
+        return base
+
+    def is_pruned(self, index: int) -> bool:
+        return index < self.index and not any(index in entries for ranges in self.segments.values() for entries in ranges)
+
+
+def read_ranges(text: str) -> list[range]:
+    """Each FIRST-LAST of a text."""
+    return [range(int(first), int(last) + 1) for first, last in re.findall(r"([0-9]+)-([0-9]+)", text)]
+
+
 class Files:
     """The commits of a folder in their order. `place` is where the reading stands, `torn` whether the last log has a torn end."""
 
     def __init__(self, folder: Path, node: bytes):
         self.folder, self.node, self.place, self.torn = folder, node, str(folder), False
+        self.base = Base()
 
     def __iter__(self):
         stems = sorted({path.stem for path in self.folder.iterdir() if re.fullmatch(r"[0-9]{20}\.(wal|entries|records|keys)", path.name)})
+        with suppress(FileNotFoundError):
+            self.place = "base"
+            self.base = Base.read((self.folder / "base").read_bytes(), self.node)
+        stems = [stem for stem in stems if int(stem) >= self.base.index]    # the others are leftovers, or the copy of the base
         require(stems, "files", "no journal")
-        following, self.torn = 0, False
+        following, self.torn = self.base.index, False
+        for number, ranges in self.base.segments.items():
+            yield from self._kept(number, ranges)
         for stem in stems:
             self.place = stem
             require(not self.torn, "files", "a log follows one with a torn end")
@@ -106,11 +172,20 @@ class Files:
                 following += len(commit.pieces)
                 yield commit
 
+    def _kept(self, number: int, ranges: list[range]):
+        """PRU-1: a segment of kept commits has the entries that the base lists for it, and no others."""
+        listed = (index for entries in ranges for index in entries)
+        for commit in self._moved(f"kept-{number}"):
+            require(all(index == next(listed, None) for index, _ in enumerate(commit.pieces, commit.first)), "PRU-1", "other entries than the base lists")
+            yield commit
+        require(next(listed, None) is None, "PRU-1", "a listed entry is not in its segment")
+
     def _open(self, stem: str, ending: str, data: bytes = b"") -> bytes:
         self.place = f"{stem}.{ending}"
         data = data or (self.folder / self.place).read_bytes()
         if ending in ("wal", "records"):
-            require(data[:HEADER] == FILE_MAGIC + u(int(stem), 64) + self.node + bytes(16), "header", "not that of this name and node")
+            first = KEPT + int(stem.removeprefix("kept-")) if stem.startswith("kept-") else int(stem)
+            require(data[:HEADER] == FILE_MAGIC + u(first, 64) + self.node + bytes(16), "header", "not that of this name and node")
         return data
 
     def _bodies(self, data: bytes, name: str):
@@ -202,6 +277,7 @@ class Journalled:
     last_type: str = ""
     has_intent: bool = False
     lost: bool = False
+    has_remnant: bool = False
     erased: int = 0
     assembler: Assembler = field(default_factory=lambda: Assembler("stored"))
     hashes: list[bytes] = field(default_factory=list)
@@ -221,6 +297,9 @@ class Audit:
         self.seals: dict[bytes, tuple[bytes, int, int]] = {}  # by F each message that has ended: id, opcode, how much is erased
         self.erasures: dict[bytes, int] = {}
         self.ends: dict[int, bytes] = {}                      # F of each message, by the entry that ends it
+        self.remnants: dict[int, int] = {}                    # the `begin` of each remnant, by its entry
+        self.gone: set[int] = set()                           # the `begin` of each remnant whose erasure or expiry is recorded
+        self.logs: list[tuple[int, int]] = []                 # first entry and log of each commit that opens one
         self.grants: set[str] = set()                       # names of the grants that were made
         self.writes: set[tuple[bytes, bytes]] = set()       # caller and id of each that has an outcome, unless it had no effect
 
@@ -237,7 +316,10 @@ class Audit:
                 self._entry(commit, key, index, piece)
             self.commits += 1
             self.entries += len(commit.pieces)
+            if commit.first + len(commit.pieces) == self.files.base.index:
+                require(commit.time == self.files.base.time, "base", "another time than that of the entry before it")
         self.place = ""
+        self._base()
         pending = 0
         for seal, (_, _, erased) in self.seals.items():
             noted = self.erasures.get(seal, 0)
@@ -246,6 +328,19 @@ class Audit:
         require(not any(message.erased for message in self.open.values()), "ERA-4", "a message that has not ended is erased")
         return {"erased": sum(erased > 0 for _, _, erased in self.seals.values()), "pending": pending, "entries": self.entries, "commits": self.commits, "messages": self.messages, "open": len(self.open),
                 "executed_writes": self.executed, "grants": len(self.grants), "torn": self.files.torn}
+
+    def _base(self) -> None:
+        """What only the whole journal shows of its base and its remnants."""
+        base = self.files.base
+        if not base.index:
+            return
+        self.files.place = "base"
+        require(base.signer in self.lists[-1].valid("layer", None), "PRU-1", "no layer key of the node signed the base")
+        require(base.logs == [log for log in self.logs if log[0] < base.index], "base", "other logs than the kept commits open")
+        for index, begin in self.remnants.items():
+            require(begin in self.gone, "PRU-4", f"keys of entry {index} are destroyed, and no entry says so")
+        # The last entry of such a message is pruned.
+        self.open = {begin: message for begin, message in self.open.items() if not message.has_remnant}
 
     def _opened_by(self, commit: Commit) -> None:
         """The log of a commit is the one that it opens, and its key list the one that it notes (NKY-5); else those of the commit before."""
@@ -257,6 +352,8 @@ class Audit:
                 number = int(self.origin.rsplit("/", 1)[1])
                 require(entry["layers"] > number, "entry", "a log that does not follow the one before")
                 self.origin = self.origin.rsplit("/", 1)[0] + f"/{entry['layers']}"
+        if opened := [entry for entry in map(read_entry, (piece.entry for piece in commit.pieces)) if TYPE_NAME.get(entry["type"]) == "opened"]:
+            self.logs.append((commit.first, opened[-1]["layers"]))
 
     def _learn(self) -> None:
         """The log's origin and the first key list: the commits that hold them can't be checked without."""
@@ -298,7 +395,8 @@ class Audit:
             self._erasure(kind, entry, content)
         else:
             require(kind in END_TYPES + ("intent", "segment"), "entry", f"chapter 17 lays out no piece for the type {kind or entry['type']}")
-            message = self._joined(index, begin, kind, entry)
+            is_remnant = begin < self.files.base.index and cores is None and content is None
+            message = (self._remnant if is_remnant else self._joined)(index, begin, kind, entry)
             self._piece(message, cores, content)
             self._agrees(message, kind, entry, key)
             message.erased = max(message.erased, 2 if cores is None else content is None)
@@ -312,10 +410,15 @@ class Audit:
         """What was erased. The entry names the message as the message's own did."""
         require(not any((entry["status"], entry["layers"], entry["flags"])), "entry", "an erasure with a status, layers or flags")
         require(content is not None, "entry", "the content of the node's own is destroyed")
-        require((entry["message_id"], entry["opcode"]) == self.seals.get(entry["seal"], ())[:2], "ERA-1", "it erases no message before it")
         text = content.decode(errors="replace")
         lines = r"pieces( [0-9]+)+\n(write [0-9a-f]{64} [0-9a-f]{64}\n)?(state [0-9a-f]{64} [0-9]+\n)*(void [0-9]+\n)*(group [0-9a-f]{64} [0-9]+ \S+\n)?"
         require(re.fullmatch(lines, text), "entry", "an erasure has other lines")
+        pieces = [int(index) for index in text.split("\n")[0].split()[1:]]
+        # [PRU-4] An erasure may name entries that are pruned.
+        if not self.files.base.is_pruned(pieces[-1]):
+            require((entry["message_id"], entry["opcode"]) == self.seals.get(entry["seal"], ())[:2], "ERA-1", "it erases no message before it")
+        if kind == "forgotten":
+            self.gone.update(self.remnants[index] for index in pieces if index in self.remnants)
         self.erasures[entry["seal"]] = max(ERASURES[kind], self.erasures.get(entry["seal"], 0))
 
     def _own(self, kind: str, entry: dict, content: bytes | None) -> None:
@@ -345,9 +448,10 @@ class Audit:
         elif kind == "expired":
             lines = r"pieces( [0-9]+-[0-9]+)+\n(ids [0-9]+\n)?(last [0-9a-f]{64} [0-9]+\n)*(settled [0-9]+ [0-9]+\n)*"
             require(re.fullmatch(lines, text), "RET-1", "an expiry has other lines")
-            for first, last in re.findall(r"([0-9]+)-([0-9]+)", text):
-                ended = (self.ends[index] for index in range(int(first), int(last) + 1) if index in self.ends)
+            for entries in read_ranges(text):
+                ended = (self.ends[index] for index in entries if index in self.ends)
                 self.erasures.update(dict.fromkeys(ended, ERASURES["forgotten"]))
+                self.gone.update(self.remnants[index] for index in entries if index in self.remnants)
         elif kind == "changes":
             contracts.read_changes(content)
         elif kind == "revoked":
@@ -381,6 +485,17 @@ class Audit:
         after = later if message.last_type else ("intent", "segment", *END_TYPES)
         require(kind in after, "begin", f"{kind} after {message.last_type}")
         message.last_type = kind
+        return message
+
+    def _remnant(self, index: int, begin: int, kind: str, entry: dict) -> Journalled:
+        """PRU-4: the message of a remnant. Any of its other pieces may be pruned."""
+        require(begin <= index, "begin", "a message begins after one of its pieces")
+        message = self.open.setdefault(begin, Journalled(entry["message_id"], entry["opcode"]))
+        require((message.id, message.opcode) == (entry["message_id"], entry["opcode"]), "begin", "another message than the one that it joins")
+        message.has_remnant = True
+        message.has_intent |= kind == "intent"
+        message.last_type = kind
+        self.remnants[index] = begin
         return message
 
     def _piece(self, message: Journalled, cores: bytes | None, content: bytes | None) -> None:
