@@ -17,6 +17,7 @@ import zlib
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -121,12 +122,12 @@ class Base:
         tiles = [(int(level), len(base64.b64decode(hashes)) / 32) for level, hashes in lines("edge")]
         require(tiles == [(level, width) for level, width in widths if width], "base", "other tiles than the partial ones at the edge")
         times = numbers("time")
-        require(all(a[0] < b[0] and a[1] <= b[1] for a, b in zip(times, times[1:])), "base", "the times do not ascend")
+        require(all(a[0] < b[0] and a[1] <= b[1] for a, b in pairwise(times)), "base", "the times do not ascend")
         require(times[-1][0] == index, "base", "the last time is not that of this base")
         segments = {int(number): read_ranges(" ".join(ranges)) for number, *ranges in lines("kept")}
         require(len(segments) == len(lines("kept")), "base", "a segment is listed twice")
         kept = [entries for ranges in segments.values() for entries in ranges]
-        require(all(kept) and all(a.stop <= b.start for a, b in zip(kept, kept[1:])), "base", "the kept entries do not ascend")
+        require(all(kept) and all(a.stop <= b.start for a, b in pairwise(kept)), "base", "the kept entries do not ascend")
         require(kept[-1].stop <= index, "base", "a kept entry is not before the base")
         base = cls(index, times[-1][1], numbers("log"), segments, key_of_did(signer))
         require(not any(map(base.is_pruned, range(edge, index))), "PRU-1", "an entry from the edge on is not kept")
