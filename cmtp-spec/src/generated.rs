@@ -1411,6 +1411,8 @@ pub mod uses {
     pub const FLEET_STATE: &str = "fleet-state";
     /// Payload: SHA-256 of a claim without its signatures (chapter 38); signer: the caller of one of its responses.
     pub const CLAIM: &str = "claim";
+    /// Payload: SHA-256 of a journal's base without its last line (chapter 17); signer: a layer key of the node.
+    pub const BASE: &str = "base";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
