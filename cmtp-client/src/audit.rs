@@ -17,6 +17,7 @@ mod log;
 mod order;
 mod peer_rights;
 mod policy_sets;
+mod pruned;
 mod rows;
 pub mod search;
 mod subjects;
@@ -226,7 +227,7 @@ impl Audit {
         let (log_key, policy) = (options.log_key.clone(), options.policy.clone());
         let log_only = options.log_only;
         let decisions = options.decisions.clone();
-        Ok(Self {
+        let mut audit = Self {
             node,
             auditor,
             journal,
@@ -239,7 +240,9 @@ impl Audit {
             max_age: options.max_age,
             log_only,
             is_finished: false,
-        })
+        };
+        audit.begin_with_base()?;
+        Ok(audit)
     }
 
     /// The checkpoint that the entries are compared with. [`Audit::finish`] verifies its signature.
@@ -419,13 +422,13 @@ impl Audit {
         if let Some(decisions) = &mut self.decisions {
             decisions.check(commit, &mut self.auditor);
         }
-        Ok(())
+        self.pass_pruned()
     }
 
     fn check_entries(&mut self, entries: &[[u8; Entry::LENGTH]]) -> Result<(), AuditError> {
         self.load_tiles(self.auditor.next_index().saturating_add(entries.len() as u64))?;
         self.auditor.entries(entries);
-        Ok(())
+        self.pass_pruned()
     }
 
     /// Reads the tiles that the auditor needs for the entries below `through`.
@@ -489,7 +492,9 @@ fn check_checkpoint(
 fn check_log_number(auditor: &mut Auditor, checkpoint: &Checkpoint, policy: Option<&Policy>) {
     let Some((_, number)) = parse_log_origin(&checkpoint.origin) else { return };
     let last = auditor.log_number();
-    let fault = if number > last && auditor.next_index() >= checkpoint.size {
+    // A served log has no entry before its first bundle, so it may lack the one that declares a restore.
+    let has_restores = !auditor.base().is_pruned(0);
+    let fault = if number > last && has_restores && auditor.next_index() >= checkpoint.size {
         format!("it is of log {number}, but no entry declares that restore")
     } else if number < last && policy.is_some_and(Policy::asks_for_witnesses) {
         format!("it is of log {number}, so no witness has cosigned the restore to log {last}")

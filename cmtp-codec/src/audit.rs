@@ -17,6 +17,7 @@ mod finding;
 mod messages;
 mod peer_keys;
 mod preamble;
+mod pruned;
 mod receipts;
 mod report;
 mod summary;
@@ -33,6 +34,7 @@ use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::messages::Messages;
 use crate::audit::peer_keys::PeerKeys;
+pub use crate::audit::pruned::Pruned;
 use crate::audit::receipts::{CallerReceipts, End};
 pub use crate::audit::report::{read_report, sign_report};
 pub use crate::audit::summary::{Check, Grades, Restore, Summary};
@@ -43,7 +45,7 @@ pub use crate::audit::unchecked::{
 };
 use crate::fleet::ErasedEntries;
 use crate::hash::Digest;
-use crate::journal::Expiry;
+use crate::journal::{Base, Expiry};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::log::Tile;
@@ -83,6 +85,7 @@ pub struct Auditor {
     sealer: PublicKey,
     next: u64,
     last_time: u64,
+    base: Arc<Base>,
     tree: TreeCheck,
     messages: Messages,
     erased: Erased,
@@ -118,6 +121,7 @@ impl Auditor {
             sealer: node,
             next: 0,
             last_time: 0,
+            base: Arc::default(),
             tree: TreeCheck::default(),
             messages: Messages::default(),
             erased: Erased::default(),
@@ -341,6 +345,7 @@ impl Auditor {
         if self.next < size && !self.summary.is_broken {
             self.findings.push(Finding::at(self.next, What::Missing { size }));
         }
+        self.check_base();
         self.findings.extend(self.messages.overdue(self.last_time));
         self.findings.extend(self.erased.finish());
         // [AUD-10] A copy made before an entry was due does not prove that the entry is missing.
@@ -349,6 +354,7 @@ impl Auditor {
             logged_until: if self.is_copy { now.min(self.last_time) } else { now },
             archived_until: self.archived_until,
             is_broken: self.summary.is_broken,
+            base: self.base.index,
         };
         if let Some(keys) = &self.keys {
             self.receipts.apply_marks(keys);

@@ -4,9 +4,11 @@
 //! performs no I/O.
 
 mod api_keys;
+mod base;
 mod commit;
 mod erasure;
 mod expiry;
+mod index_ranges;
 mod message;
 mod record;
 mod repair;
@@ -14,10 +16,14 @@ mod scan;
 mod sealers;
 
 pub use crate::journal::api_keys::{ApiKeyChange, NotedApiKey};
+#[doc(hidden)]
+pub use crate::journal::base::{Base, KeptSegment};
 pub(crate) use crate::journal::commit::receipt;
 pub use crate::journal::commit::{ALIGN, Commit, PREFIX, body_length, framed};
 pub use crate::journal::erasure::{Degree, Erasure};
 pub use crate::journal::expiry::{Expired, Expiry};
+#[doc(hidden)]
+pub use crate::journal::index_ranges::IndexRanges;
 pub use crate::journal::message::{MessageReader, RecordError, read_links, redacted};
 pub use crate::journal::record::{EncryptionKeys, Hidden, Record};
 pub use crate::journal::repair::{repair_commit, repair_from, scan_and_repair};

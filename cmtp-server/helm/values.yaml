@@ -50,6 +50,8 @@ serviceAccountName: ""
 extraArgs: []
 
 # The volume of each pod. An upgrade can't change these. To grow a volume, edit its claim.
+# Any volume fills up in time, unless `config` sets both age and log-age in [retention]. After log-age, a node can
+# no longer prove that a call is in its log. See docs/operations/erasure.md.
 storage:
   size: 20Gi
   # Default: the cluster's default class.

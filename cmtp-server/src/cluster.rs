@@ -26,6 +26,7 @@ mod leadership;
 mod member;
 mod member_config;
 mod progress;
+mod pruning;
 mod recover;
 pub(crate) mod restore;
 mod setup;

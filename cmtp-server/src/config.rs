@@ -147,6 +147,8 @@ pub struct Config {
     pub retention: RetentionSettings,
     /// Time that the clock must run steadily before retention follows a forward jump.
     pub retention_clock_wait: std::time::Duration,
+    /// The age up to which the log keeps the hash of an expired entry. Without it, no entry leaves the journal.
+    pub retention_log_age: Option<std::time::Duration>,
     /// The keys that State accepts.
     pub state: StateSettings,
     /// Transparency log settings.
@@ -209,6 +211,7 @@ impl Config {
             journal: JournalSettings::default(),
             retention: RetentionSettings::default(),
             retention_clock_wait: RetentionTable::CLOCK_WAIT,
+            retention_log_age: None,
             state: StateSettings::default(),
             log: LogSettings::default(),
             timestamp: None,
@@ -283,6 +286,7 @@ impl Config {
             let span = retention.span();
             config.retention_clock_wait =
                 retention.get_ref().clock_wait().map_err(at(span.clone()))?;
+            config.retention_log_age = retention.get_ref().log_age().map_err(at(span.clone()))?;
             config.retention = retention.into_inner().settings().map_err(at(span))?;
         }
         if let Some(state) = file.state {
@@ -450,7 +454,7 @@ impl Config {
                 mode: self.journal.mode.name().map(str::to_owned),
                 segment_bytes: Some(self.journal.segment_bytes),
             })),
-            retention: RetentionTable::of(self.retention, self.retention_clock_wait).map(spanned),
+            retention: RetentionTable::of(self).map(spanned),
             state: self.state.prefixes.is_some().then(|| spanned(self.state.clone())),
             log: Some(spanned(LogTable::from(&self.log))),
             timestamp: self.timestamp.as_ref().map(TimestampTable::of).map(spanned),

@@ -35,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::issuers::Issuers;
 use crate::builtin::evidence::log::LogService;
+use crate::builtin::evidence::retention::{PruneRules, Storage, keep_pruned};
 use crate::builtin::evidence::retention::{Retention, Rules};
 use crate::config::{HttpsSettings, LOG};
 use crate::node::archive::Archiving;
@@ -171,8 +172,8 @@ impl Node {
 
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
     /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`],
-    /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. It also warns of
-    /// damage and of low disk space. Never returns.
+    /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. It also prunes
+    /// the journal, and warns of damage and of low disk space. Never returns.
     pub async fn keep(&self) {
         #[inline(never)]
         fn boxed(this: &Node) -> BoxFuture<'_, ()> {
@@ -191,6 +192,7 @@ impl Node {
             self.keep_timestamps(),
             self.keep_archive(),
             self.keep_retention(),
+            self.keep_pruned(),
             self.keep_disk()
         );
     }
@@ -207,6 +209,25 @@ impl Node {
             Rules { settings: config.retention, clock_wait: config.retention_clock_wait }
         };
         retention.keep(rules, |warning| self.set_warning(WarningSubject::Retention, warning)).await;
+    }
+
+    /// Removes expired entries from the disk, if `retention.log-age` is set. Never returns.
+    async fn keep_pruned(&self) {
+        let pipeline = Arc::clone(&self.pipeline);
+        let data = self.data.clone();
+        let fleet = self.archiving.as_ref().and_then(|it| it.fleet.clone());
+        let storage = move || {
+            Ok(Some(Storage {
+                data: data.clone(),
+                journal: Arc::clone(&pipeline.ledger.journal),
+                index: Arc::clone(pipeline.ledger.writes.index()),
+                log: Arc::clone(&pipeline.log),
+                listed_size: fleet.as_ref().map_or(0, |it| it.listed_size()),
+            }))
+        };
+        let rules = || std::future::ready(PruneRules::of(&self.pipeline.live().config));
+        let warn = |warning| self.set_warning(WarningSubject::Pruning, warning);
+        keep_pruned(&self.pipeline.ledger.journal, rules, storage, warn).await;
     }
 
     /// Maintains the table of writes once a second. Never returns.

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::{Index, IndexMut};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::clock::Clock;
 use crate::load::Caller;
 use crate::network::Network;
 use crate::witness::until;
@@ -24,6 +25,8 @@ pub struct Cluster {
     pub did: String,
     config: String,
     network: Option<Network>,
+    /// The command prefix for the clock that all members use, if it is not the real one.
+    clock: Vec<String>,
     /// Holds the data directories, and the root key.
     folder: TempDir,
 }
@@ -42,9 +45,22 @@ impl Cluster {
     /// # Panics
     /// If it does not start.
     pub fn single_node(config: &str, network: Option<Network>) -> Self {
+        Self::first_node(config, network, Vec::new())
+    }
+
+    /// Like [`Cluster::start`], for members and commands that use `clock`.
+    pub fn with_clock(config: &str, size: usize, clock: &Clock) -> Self {
+        let prefix = ["env".to_owned()].into_iter().chain(clock.variables());
+        let mut cluster = Self::first_node(config, None, prefix.collect());
+        cluster.init();
+        cluster.grow(size);
+        cluster
+    }
+
+    fn first_node(config: &str, network: Option<Network>, clock: Vec<String>) -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (members, did, config) = (BTreeMap::new(), String::new(), config.to_owned());
-        let mut cluster = Self { members, did, config, network, folder };
+        let mut cluster = Self { members, did, config, network, clock, folder };
         let (data, (host, prefix)) = (cluster.folder.path().join("1"), cluster.new_machine());
         let node = Node::start_at(&data, &cluster.config, &free_address(&host), prefix);
         succeeds(&node, &["keys", "export-root", "--no-passphrase", &cluster.root()]);
@@ -140,7 +156,7 @@ impl Cluster {
     pub fn status(&self) -> Value {
         until("the cluster has a leader", || {
             self.running().find_map(|member| {
-                let output = member.cmtpd(&["cluster", "status", "--json"]);
+                let output = self.cmtpd(member, &["cluster", "status", "--json"]);
                 let status: Value = serde_json::from_slice(&output.stdout).ok()?;
                 (status["leader"] == status["reporter"]).then_some(status)
             })
@@ -174,10 +190,23 @@ impl Cluster {
     /// Runs `cmtpd` on a member until it succeeds, and returns its standard output.
     pub fn command(&self, arguments: &[&str]) -> String {
         until(&arguments.join(" "), || {
-            let output = self.any().cmtpd(arguments);
+            let output = self.cmtpd(self.any(), arguments);
             eprint!("{}", output.err());
             output.status.success().then(|| output.out())
         })
+    }
+
+    /// Runs `cmtpd` on a member's data directory, with the cluster's clock.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn cmtpd(&self, member: &Node, arguments: &[&str]) -> Output {
+        match self.clock.is_empty() {
+            true => member.cmtpd(arguments),
+            false => {
+                on_machine(&self.clock, member.data(), arguments).output().expect("cmtpd starts")
+            }
+        }
     }
 
     /// Returns the clients' addresses of all members, as a URL lists them.
@@ -234,7 +263,9 @@ impl Cluster {
 
     /// Returns the host and the command prefix for a new member.
     fn new_machine(&mut self) -> (String, Vec<String>) {
-        let Some(network) = &mut self.network else { return ("127.0.0.1".to_owned(), Vec::new()) };
+        let Some(network) = &mut self.network else {
+            return ("127.0.0.1".to_owned(), self.clock.clone());
+        };
         let machine = network.attach();
         (Network::address(machine), network.prefix(machine))
     }

@@ -26,6 +26,10 @@ pub struct HeadCheck {
     /// The digests of the commits with notes, by their first entries.
     notes: HashMap<u64, Digest>,
     checked_places: HashSet<CommitPlace>,
+    /// The index after the last commit.
+    next: u64,
+    /// Whether the archive lacks pruned entries, on which all later heads depend.
+    has_gap: bool,
     /// The first head that differs, or the error that has ended the comparison.
     result: Result<Option<Part>, ArchiveError>,
 }
@@ -42,13 +46,17 @@ impl HeadCheck {
             first_time: None,
             notes: HashMap::new(),
             checked_places: HashSet::new(),
+            next: 0,
+            has_gap: false,
             result: Ok(None),
         }
     }
 
     /// Reads the next commit.
     pub fn push(&mut self, commit: &Commit) {
-        if matches!(self.result, Ok(None)) {
+        self.has_gap |= commit.first > self.next;
+        self.next = commit.first.saturating_add(commit.pieces.len() as u64);
+        if matches!(self.result, Ok(None)) && !self.has_gap {
             self.result = self.compare(commit);
         }
     }
@@ -60,7 +68,7 @@ impl HeadCheck {
 
     /// Returns the first part whose head could mislead a reader.
     pub fn finish(mut self) -> Result<Option<Part>, ArchiveError> {
-        if !matches!(self.result, Ok(None)) {
+        if !matches!(self.result, Ok(None)) || self.has_gap {
             return self.result;
         }
         // A head beyond the end is right only if the node has merged its part meanwhile.

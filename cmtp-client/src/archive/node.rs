@@ -1,9 +1,12 @@
 //! The objects of one node.
 
+use std::ops::Range;
+
 use cmtp_codec::fleet::{Certificate, ErasedEntries, NodeState, RosterNode};
-use cmtp_codec::journal::{Commit, EncryptionKeys, HEADER, PREFIX, framed};
+use cmtp_codec::journal::{Base, Commit, EncryptionKeys, HEADER, PREFIX, framed};
 use cmtp_codec::log::{Growth, parse_log_origin};
 use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
+use cmtp_journal::base;
 
 use crate::archive::Archive;
 use crate::archive::bucket::{Bucket, BucketUrl, Listed};
@@ -309,6 +312,32 @@ impl NodeArchive {
         let list = KeyList::from_bytes(object.bytes).ok().and_then(|it| it.verify().ok());
         let list = list.filter(|list| list.root == self.did).map(Some);
         list.ok_or_else(|| self.records.damaged(Self::KEY_LIST, "the node has not signed it"))
+    }
+
+    /// [PRU-9] Reads the node's last base, if it has pruned its journal. The caller must check who has signed it.
+    pub fn base(&self) -> Result<Option<Base>, ArchiveError> {
+        let Some(object) = self.records.get_part(base::NAME)? else { return Ok(None) };
+        let damaged = || self.records.damaged(base::NAME, "it does not match its signature");
+        Base::read(&object.bytes).map(Some).ok_or_else(damaged)
+    }
+
+    /// Returns the first of `entries` that no merged part has, or else their end.
+    pub fn merged_until(&self, entries: Range<u64>) -> Result<u64, ArchiveError> {
+        let mut next = entries.start;
+        while next < entries.end {
+            let start = next;
+            let mut parts = self.parts(Shelf::Records, false, next)?;
+            parts.sort_by_key(|it| it.first);
+            for part in parts {
+                if part.contains(next) {
+                    next = part.end;
+                }
+            }
+            if next == start {
+                break;
+            }
+        }
+        Ok(next.min(entries.end))
     }
 
     /// Reads the last checkpoint, without verifying it.

@@ -1,12 +1,13 @@
 //! Audits of an archive in S3: `cmtp-spec/spec/37-fleet.md`.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use cmtp_base::clock;
 use cmtp_codec::Verified;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::fleet::NodeState;
-use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::{Base, Commit};
 use cmtp_codec::log::{LogProof, SignedCheckpoint};
 use cmtp_spec::SECOND;
 
@@ -25,19 +26,23 @@ pub(super) struct ArchivedCommits {
     known: u64,
     /// The number of newer checkpoints to follow.
     rounds: u8,
+    /// The node's base, once the archive is known to lack entries before it. Only its kept commits are read then.
+    pub(super) base: Arc<Base>,
 }
 
 impl ArchivedCommits {
-    pub(super) const fn new(archive: NodeArchive) -> Self {
-        Self { parts: PartReader::new(archive), current: None, known: 0, rounds: ROUNDS }
+    pub(super) fn new(archive: NodeArchive) -> Self {
+        let parts = PartReader::new(archive);
+        Self { parts, current: None, known: 0, rounds: ROUNDS, base: Arc::default() }
     }
 
     pub(super) const fn archive(&self) -> &NodeArchive {
         &self.parts.archive
     }
 
-    /// Returns the commit that starts at entry `next`.
+    /// Returns the commit that starts at entry `next`, or the first one after that which is not pruned.
     pub(super) fn read(&mut self, next: u64) -> Result<Next, AuditError> {
+        let next = self.base.stored_from(next).start;
         // [FLT-6] A thief may have written the rest.
         if self.archive().revoked().is_some_and(|node| next >= node.size()) {
             return Ok(Next::End);
@@ -49,12 +54,21 @@ impl ArchivedCommits {
             }
             self.current = match self.parts.read_from(next) {
                 Err(error @ ArchiveError::Damaged { .. }) => {
-                    return broken(What::Part(error.to_string()));
+                    // [PRU-9] The node may have pruned this entry before it had an archive.
+                    let base = unless_damaged(self.archive().base())?;
+                    let Some(base) = base.filter(|it| self.base.index == 0 && it.is_pruned(next))
+                    else {
+                        return broken(What::Part(error.to_string()));
+                    };
+                    self.base = Arc::new(base);
+                    return self.read(next);
                 }
                 Ok(commits) if commits.is_empty() => return Ok(Next::End),
                 commits => Some(commits?.into()),
             };
         }
+        let is_pruned = |it: &mut Commit| it.first < next && self.base.is_pruned(it.first);
+        while self.current.as_mut().and_then(|it| it.pop_front_if(is_pruned)).is_some() {}
         match self.current.as_mut().and_then(VecDeque::pop_front) {
             Some(commit) if commit.first == next => Ok(Next::Commit(Box::new(commit))),
             Some(_) => broken(What::Files("two parts disagree about their commits")),
@@ -106,7 +120,13 @@ impl Audit {
         let checkpoint = checkpoint_to_audit(archive, options, &mut auditor)?;
         let archive =
             if options.log_only { archive.clone().without_keys() } else { archive.clone() };
-        let journal = Journal::of_archive(archive.clone(), 0);
+        let mut journal = Journal::of_archive(archive.clone(), 0);
+        // [PRU-9] An archive with all entries is audited in full, whatever the node has pruned.
+        if let Some(base) = unless_damaged(archive.base())?
+            && archive.merged_until(0..base.index)? < base.index
+        {
+            journal.use_base(Arc::new(base));
+        }
         // Other nodes need it for proofs, and auditors without keys for everything.
         let stored = unless_damaged(archive.key_list())?;
         if stored.is_none() && checkpoint.is_some() {

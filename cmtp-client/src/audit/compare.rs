@@ -11,10 +11,10 @@ mod server;
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 
-use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::journal::{Base, Record, read_links};
 use cmtp_codec::mesh::FORWARDED_LAYERS;
 use cmtp_codec::{Core, Entry, Layer, Link};
-use cmtp_spec::{EntryFlags, EntryType, Step};
+use cmtp_spec::{EntryFlags, EntryType, SECOND, Step, limits};
 
 use crate::audit::compare::forwarder::ForwardedCalls;
 pub use crate::audit::compare::report::{
@@ -54,15 +54,17 @@ pub fn compare(
         total += entries;
         progress(total);
     };
-    let (mut from_first, mut has_served) = (ForwardedCalls::new(a, b), false);
+    let [first_base, second_base] = [&first, &second].map(|it| PrunedUntil::of(it.auditor.base()));
+    let mut from_first = ForwardedCalls::new(a, b, first_base);
+    let mut has_served = false;
     let mut erased = [0; 2];
     let mut doubtful_times = read(first.clone(), &mut advance, |index, record| {
         erased[0] += u64::from(is_forgotten_write(index, record));
         from_first.add(index, record);
         has_served = has_served || Served::read(index, record).is_some_and(|it| it.is_from(&b));
     })?;
-    let (mut at_second, mut from_second) =
-        (ServerCheck::new(from_first), ForwardedCalls::new(b, a));
+    let mut at_second = ServerCheck::new(from_first, second_base);
+    let mut from_second = ForwardedCalls::new(b, a, second_base);
     doubtful_times += read(second.clone(), &mut advance, |index, record| {
         erased[1] += u64::from(is_forgotten_write(index, record));
         at_second.add(index, record);
@@ -70,7 +72,7 @@ pub fn compare(
     })?;
     let mut forward = at_second.finish();
     let is_used = has_served || !from_second.calls.is_empty();
-    let mut at_first = ServerCheck::new(from_second);
+    let mut at_first = ServerCheck::new(from_second, first_base);
     if is_used {
         read(first.clone(), &mut advance, |index, record| at_first.add(index, record))?;
     }
@@ -160,6 +162,21 @@ const fn has_flag(entry: &Entry, flag: EntryFlags) -> bool {
 /// Returns the log number that `entry` opens, if it is the start of a later log.
 fn opened_log(index: u64, entry: &Entry) -> Option<u32> {
     (entry.entry_type == EntryType::OPENED && index > 0).then_some(entry.layers)
+}
+
+/// [AUD-31] The end of the part of a journal in which a missing call proves nothing.
+#[derive(Clone, Copy, Debug)]
+struct PrunedUntil {
+    index: u64,
+    /// By either node's clock, in microseconds since 1970, or 0 if nothing is pruned.
+    time: u64,
+}
+
+impl PrunedUntil {
+    fn of(base: &Base) -> Self {
+        let skew = if base.index > 0 { limits::CLOCK_SKEW_MAX * SECOND } else { 0 };
+        Self { index: base.index, time: base.time().saturating_add(skew) }
+    }
 }
 
 /// A 96-bit hash. Its key is random, so neither node can produce collisions.

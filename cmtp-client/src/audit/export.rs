@@ -2,11 +2,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use cmtp_codec::journal::{Commit, header};
+use cmtp_codec::journal::{Base, Commit, header};
 use cmtp_codec::log::Tile;
 use cmtp_codec::{KeyList, PublicKey};
+use cmtp_journal::base;
 use cmtp_journal::files::{self, ENTRIES, RECORDS};
 use cmtp_spec::EntryType;
 
@@ -56,8 +59,15 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
         }
         None => None,
     };
-    let mut copy =
-        JournalCopy { folder, node: journal.node(), keys, files: None, entries: 0, list: None };
+    let base = Arc::clone(journal.base());
+    if base.index > 0 {
+        let path = journal.folder().join(base::NAME);
+        let file = fs::read(&path).map_err(io_at(&path))?;
+        write(&folder.join(base::NAME), &file)?;
+        write(&base::copy_path(&folder), &file)?;
+    }
+    let node = journal.node();
+    let mut copy = JournalCopy { folder, node, base, keys, files: None, entries: 0, list: None };
     // Copy whole commits, because one signature covers each.
     while checkpoint.is_none() || copy.entries < logged {
         match journal.read()? {
@@ -73,7 +83,7 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
     }
     // Damage after the checkpoint only ends the count.
     while let Ok(Next::Commit(_) | Next::FileEnd) = journal.read() {}
-    let JournalCopy { keys, mut files, entries, list, .. } = copy;
+    let JournalCopy { keys, mut files, entries, list, base, .. } = copy;
     if let Some(files) = files.take() {
         files.finish()?;
     }
@@ -82,7 +92,7 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
     }
     if let (Some(log), Some(checkpoint)) = (&log, &checkpoint) {
         let folder = archive.join(LOG).join(log.number().to_string());
-        copy_log(log, &folder, logged)?;
+        copy_log(log, &folder, base.log_start..logged)?;
         write(&folder.join(CHECKPOINT), checkpoint.note().as_bytes())?;
     }
     let list = list.ok_or_else(|| AuditError::NoKeyList { path: data.to_owned() })?;
@@ -96,6 +106,7 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
 struct JournalCopy {
     folder: PathBuf,
     node: PublicKey,
+    base: Arc<Base>,
     keys: Option<OutputFile>,
     files: Option<JournalWriter>,
     entries: u64,
@@ -112,7 +123,7 @@ impl JournalCopy {
                     None => self.files.insert(JournalWriter::create(
                         &self.folder,
                         &self.node,
-                        commit.first,
+                        self.base.segment_from(commit.first).map_or(commit.first, files::id_of),
                     )?),
                 };
                 files.add(commit, self.keys.as_mut())?;
@@ -163,27 +174,19 @@ fn key_list(commit: &Commit) -> Option<Vec<u8>> {
     Some(content.to_vec())
 }
 
-fn copy_log(log: &LogReader, to: &Path, size: u64) -> Result<(), AuditError> {
-    let full = Tile::FULL as u64;
-    let (mut hashes, mut level) = (size, 0);
-    while hashes > 0 {
-        for number in 0..hashes.div_ceil(full) {
-            let width = usize::try_from(hashes - number * full).unwrap_or(Tile::FULL);
-            let tile = Tile { level, number, width: width.min(Tile::FULL) };
-            if let Some(found) = log.tile(tile)? {
-                write(
-                    &to.join(tile.path()),
-                    found.iter().map(|hash| hash.0).collect::<Vec<_>>().as_flattened(),
-                )?;
-            }
-            if level == 0
-                && let Some(bundle) = log.bundle(tile)?
-            {
-                write(&to.join(tile.bundle_path()), &bundle)?;
-            }
+fn copy_log(log: &LogReader, to: &Path, leaves: Range<u64>) -> Result<(), AuditError> {
+    for tile in Tile::covering(leaves) {
+        if let Some(found) = log.tile(tile)? {
+            write(
+                &to.join(tile.path()),
+                found.iter().map(|hash| hash.0).collect::<Vec<_>>().as_flattened(),
+            )?;
         }
-        hashes /= full;
-        level += 1;
+        if tile.level == 0
+            && let Some(bundle) = log.bundle(tile)?
+        {
+            write(&to.join(tile.bundle_path()), &bundle)?;
+        }
     }
     Ok(())
 }

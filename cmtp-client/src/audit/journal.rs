@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cmtp_base::hold_records;
 use cmtp_codec::audit::What;
-use cmtp_codec::journal::{Commit, header};
+use cmtp_codec::journal::{Base, Commit, header};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_journal::{Cause, DamagedFile, Item, KeySource, Reader, Step, files};
 
@@ -26,6 +26,7 @@ pub struct Journal {
     next: u64,
     source: Source,
     damage: Vec<DamagedFile>,
+    base: Arc<Base>,
     /// The lock that blocks retention while the journal is read.
     retention_lock: Option<Arc<File>>,
 }
@@ -94,6 +95,7 @@ impl Journal {
             node,
             keys,
             next: 0,
+            base: reader.base()?,
             source: Source::Folder(Box::new(reader)),
             damage: Vec::new(),
             retention_lock,
@@ -109,9 +111,25 @@ impl Journal {
             keys: if archive.reads_keys() { RecordKeys::Beside } else { RecordKeys::Nowhere },
             next,
             source: Source::Archive(Box::new(ArchivedCommits::new(archive))),
+            base: Arc::default(),
             damage: Vec::new(),
             retention_lock: None,
         }
+    }
+
+    /// Reads only those commits of an archive in S3 that the node has at `base`.
+    #[doc(hidden)]
+    pub fn use_base(&mut self, base: Arc<Base>) {
+        if let Source::Archive(commits) = &mut self.source {
+            commits.base = Arc::clone(&base);
+            self.base = base;
+        }
+    }
+
+    /// The base. Before its index, [`Self::read`] returns only the commits that the node has kept.
+    #[doc(hidden)]
+    pub const fn base(&self) -> &Arc<Base> {
+        &self.base
     }
 
     /// The archive in S3 that it reads, if any.
@@ -191,6 +209,15 @@ impl Journal {
         result
     }
 
+    /// Continues in the files that retention has left during [`Self::unlocked`].
+    #[doc(hidden)]
+    pub fn renew_base(&mut self) -> Result<(), AuditError> {
+        if let Source::Folder(reader) = &mut self.source {
+            self.base = reader.renew_base()?;
+        }
+        Ok(())
+    }
+
     /// Goes back to the start of the file with the next entry, to read what a node has added since.
     #[doc(hidden)]
     pub fn reopen(&mut self) -> Result<(), AuditError> {
@@ -221,7 +248,7 @@ impl Journal {
         self.next
     }
 
-    /// Reads the next commit.
+    /// Reads the next commit. If the node has pruned its journal, entries may be missing before it.
     ///
     /// # Errors
     /// [`AuditError`] if a file can't be read. Damaged content is reported as [`Next::Broken`], not
@@ -232,7 +259,8 @@ impl Journal {
             Source::Archive(commits) => {
                 let next = commits.read(self.next)?;
                 if let Next::Commit(commit) = &next {
-                    self.next += commit.pieces.len() as u64;
+                    self.next = commit.first + commit.pieces.len() as u64;
+                    self.base = Arc::clone(&commits.base);
                 }
                 return Ok(next);
             }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cmtp_codec::log::{LogProof, SignedCheckpoint, Tile, parse_log_origin};
+use cmtp_codec::log::{Levels, LogProof, SignedCheckpoint, Tile, parse_log_origin};
 use cmtp_codec::{Digest, Entry, Receipt};
 
 use crate::audit::error::AuditError;
@@ -82,6 +82,34 @@ impl LogReader {
             hashes.iter().take(tile.width).copied().map(Digest).collect()
         };
         Ok(bytes.map(hashes))
+    }
+
+    /// Returns the tree of the first `leaves` of a log of `size`, from its tiles.
+    pub(crate) fn levels(&self, leaves: u64, size: u64) -> Result<Option<Levels>, AuditError> {
+        let mut levels = Vec::new();
+        for tile in Tile::after(leaves) {
+            let stored = Tile { width: tile.width_in(size), ..tile };
+            let hashes = if tile.width > 0 { self.tile(stored)? } else { None };
+            levels.push(Vec::from_iter(hashes.into_iter().flatten().take(tile.width)));
+        }
+        Ok(Levels::restore(leaves, levels))
+    }
+
+    /// [PRU-7] Returns the first entry that has a bundle, in a log of `size` entries. It is 0 if none has.
+    pub(crate) fn first_entry(&self, size: u64) -> Result<u64, AuditError> {
+        let full = Tile::FULL as u64;
+        let has =
+            |number: u64| self.bundle(Tile::of_leaf(number * full, size)).map(|it| it.is_some());
+        let mut present = size.saturating_sub(1) / full;
+        if present == 0 || has(0)? || !has(present)? {
+            return Ok(0);
+        }
+        let mut missing = 0;
+        while present - missing > 1 {
+            let middle = missing.midpoint(present);
+            if has(middle)? { present = middle } else { missing = middle }
+        }
+        Ok(present * full)
     }
 
     /// Reads a file of the log. Returns `None` if it is missing or longer than `max` bytes.

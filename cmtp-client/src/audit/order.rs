@@ -24,6 +24,8 @@ pub(crate) struct WriteChecker {
     keys: StateModel,
     names: RegistrarModel,
     channels: Table<u64>,
+    /// The index after the last commit.
+    next: u64,
 }
 
 /// A write that was served in the node's own process.
@@ -43,6 +45,12 @@ struct Comparison {
 impl WriteChecker {
     /// Checks a commit that the auditor has processed.
     pub(crate) fn check(&mut self, commit: &Commit, auditor: &mut Auditor) {
+        // [AUD-31] The pruned entries may have been any writes.
+        if commit.first > self.next {
+            self.keys.forget_all();
+            self.channels.forget_all();
+        }
+        self.next = commit.first.saturating_add(commit.pieces.len() as u64);
         let mut is_contract_call = false;
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             let entry = &piece.entry;

@@ -88,10 +88,7 @@ pub struct LogBroken {
 #[non_exhaustive]
 pub enum UntrustedLog {
     /// The log shrank or forked.
-    #[error(
-        "the node's log is inconsistent: {broken}. Do not rely on this node. If its operator \
-         confirms a restore from a backup, accept it: cmtp audit accept {node}"
-    )]
+    #[error("{}, accept it: cmtp audit accept {node}", describe(broken))]
     Inconsistent {
         /// The node's root key.
         node: PublicKey,
@@ -104,6 +101,20 @@ pub enum UntrustedLog {
          it until it does"
     )]
     Withheld,
+}
+
+fn describe(broken: &LogBroken) -> String {
+    match broken.fault {
+        // [PRU-8]
+        GrowthError::OtherSize { old: 0, known } => format!(
+            "the node cannot prove that its log continues the {known} entries of your last call. \
+             If its operator confirms that they are older than its retention.log-age"
+        ),
+        _ => format!(
+            "the node's log is inconsistent: {broken}. Do not rely on this node. If its operator \
+             confirms a restore from a backup"
+        ),
+    }
 }
 
 fn evidence_suffix(evidence: Option<&PathBuf>) -> String {

@@ -147,6 +147,16 @@ impl Auditor {
     }
 
     fn check_message(&mut self, logged: &LoggedRecord<'_>) {
+        // [PRU-4] Without the keys, any record that began before the base may be a remnant.
+        if self.base.is_remnant(logged.record) && !self.messages.is_open(logged.record.begin) {
+            let ends = u64::from(logged.record.entry.ends_message());
+            self.summary.not_checked += ends;
+            if self.reads_records {
+                self.summary.forgotten += ends;
+                self.erased.add_keyless(logged.index);
+            }
+            return;
+        }
         let sealer = SealContext {
             key: self.sealer,
             root: self.node,
@@ -171,7 +181,7 @@ impl Auditor {
         // [AUD-4] [ERA-8] Notes (configuration, revocations, erasures) must not be erased.
         let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
         if is_erased && entry.entry_type == EntryType::CHANGES {
-            self.erased.lost_changes(index);
+            self.erased.add_keyless(index);
         } else if is_erased {
             self.findings.push(Finding::at(index, What::NoteGone));
         }
@@ -181,7 +191,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::OtherRecord));
         }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
-            match self.erased.add_erasure_note(index, record) {
+            match self.erased.add_erasure_note(index, record, &self.base) {
                 Some(it) if it.what == What::NotErased && entry.time >= self.erasing_since => {
                     self.summary.erasures_pending += 1;
                 }

@@ -85,6 +85,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::TimeWentBack));
         }
         self.last_time = self.last_time.max(entry.time);
+        self.date_pruned(index);
         // [AUD-1] The log MUST start with an `opened` entry that has the digest of its origin.
         if index == 0 && !self.opens_log(entry) {
             self.findings.push(Finding::at(0, What::NotOpened));
@@ -93,6 +94,10 @@ impl Auditor {
             self.logged_keys = Some((index, entry.seal));
         }
         self.receipts.check(index, self.log_number, leaf);
+        // The log has no tile for this kept entry.
+        if index < self.tree.leaves() {
+            return true;
+        }
         // [AUD-3] Each entry under the checkpoint MUST match its leaf in the tiles.
         let is_same = self.tree.leaf(leaf, Some(entry.entry_type), &mut self.findings);
         if !is_same {

@@ -7,7 +7,7 @@ use cmtp_spec::{EntryType, Opcode};
 use crate::audit::finding::{Finding, What};
 use crate::audit::summary::Summary;
 use crate::hash::Digest;
-use crate::journal::{Expired, Expiry, Hidden, Record};
+use crate::journal::{Base, Expired, Expiry, Hidden, Record};
 use crate::receipt::Entry;
 
 /// The messages that are partly or fully erased.
@@ -52,8 +52,8 @@ impl Erased {
         self.messages.insert(end.seal, message);
     }
 
-    /// [CON-15] Adds a `changes` entry whose key is destroyed. An `expired` entry must list it.
-    pub(crate) fn lost_changes(&mut self, index: u64) {
+    /// [CON-15] [PRU-4] Adds a `changes` entry whose key is destroyed, or a remnant. A later entry must list it.
+    pub(crate) fn add_keyless(&mut self, index: u64) {
         self.expired.emptied(index);
     }
 
@@ -88,9 +88,16 @@ impl Erased {
     }
 
     /// Processes a `redacted` or `forgotten` entry.
-    pub(crate) fn add_erasure_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
+    pub(crate) fn add_erasure_note(
+        &mut self,
+        index: u64,
+        note: &Record,
+        base: &Base,
+    ) -> Option<Finding> {
         let entry = &note.entry;
-        if !self.messages.contains_key(&entry.seal) && self.expired.note_erasure(note) {
+        if !self.messages.contains_key(&entry.seal)
+            && (self.expired.note_pruned_erasure(note, base) || self.expired.note_erasure(note))
+        {
             return None;
         }
         let forgotten = entry.entry_type == EntryType::FORGOTTEN;

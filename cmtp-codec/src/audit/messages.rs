@@ -177,6 +177,10 @@ impl Messages {
         overdue.map(|(begin, _)| Finding::at(*begin, What::NoOutcome))
     }
 
+    pub(crate) fn is_open(&self, begin: u64) -> bool {
+        self.open.contains_key(&begin)
+    }
+
     pub(crate) fn open(&self) -> u64 {
         self.open.len() as u64
     }

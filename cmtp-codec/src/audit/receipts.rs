@@ -62,6 +62,8 @@ pub(crate) struct End {
     pub(crate) archived_until: u64,
     /// Whether damage ended the audit early.
     pub(crate) is_broken: bool,
+    /// The index before which entries may be pruned.
+    pub(crate) base: u64,
 }
 
 impl CallerReceipts {
@@ -228,6 +230,9 @@ impl CallerReceipt {
             Match::Lost => What::Omitted { receipt },
             _ if end.is_broken => {
                 return ReceiptResult::Unchecked(UncheckedReceiptReason::AfterDamage);
+            }
+            _ if index < end.base => {
+                return ReceiptResult::Unchecked(UncheckedReceiptReason::Pruned);
             }
             _ if deadline < end.logged_until => What::Omitted { receipt },
             _ if deadline < end.archived_until => What::NotArchived { receipt },

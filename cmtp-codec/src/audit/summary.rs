@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::audit::finding::Finding;
+use crate::audit::pruned::Pruned;
 use crate::audit::unchecked::UncheckedReceipt;
 use crate::hash::Digest;
 use crate::message::Grade;
@@ -89,6 +90,8 @@ pub struct Summary {
     pub lost: u64,
     /// The restores from a backup, oldest first.
     pub restores: Vec<Restore>,
+    /// The period that was not checked, if the node has pruned its journal. `entries` includes it.
+    pub pruned: Option<Pruned>,
 }
 
 /// The start of a new log, by which a node declares a restore from a backup.

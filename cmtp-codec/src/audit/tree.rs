@@ -86,6 +86,32 @@ impl TreeCheck {
         self.known.push(KnownHead { number, head });
     }
 
+    /// Returns whether there are stored checkpoints, and all are smaller than `size`.
+    pub(crate) fn knows_only_heads_before(&self, size: u64) -> bool {
+        self.known.iter().map(|it| it.head.size).max().is_some_and(|newest| newest < size)
+    }
+
+    /// Starts with the leaves of `tree`, whose number is a multiple of [`Tile::FULL`].
+    pub(crate) fn begin_with(&mut self, tree: Levels, findings: &mut Vec<Finding>) {
+        self.supplied = tree.size();
+        self.entries = tree;
+        self.tiles = None;
+        self.ahead.clear();
+        if self.supplied > 0 {
+            self.check_heads(findings);
+        }
+    }
+
+    /// Returns the number of leaves so far.
+    pub(crate) const fn leaves(&self) -> u64 {
+        self.entries.size()
+    }
+
+    /// Returns whether the tile of the next leaf is still to be supplied.
+    pub(crate) fn needs_tile(&self) -> bool {
+        self.ahead.is_empty() && self.supplied < self.size()
+    }
+
     /// Adds a mark, which ends keys at `not_after`.
     pub(crate) fn add_mark(&mut self, head: TreeHead, not_after: u64) {
         self.marks.push(MarkedHead { head, not_after, differs: false });

@@ -82,6 +82,8 @@ pub enum UncheckedReceiptReason {
     AfterEnd,
     /// Damage ended the audit before the entry.
     AfterDamage,
+    /// The node has removed the entry and its hash.
+    Pruned,
 }
 
 impl UncheckedReceiptReason {
@@ -93,6 +95,7 @@ impl UncheckedReceiptReason {
             Self::NotDue => "not-due",
             Self::AfterEnd => "after-end",
             Self::AfterDamage => "after-damage",
+            Self::Pruned => "pruned",
         }
     }
 }
@@ -112,6 +115,7 @@ impl fmt::Display for UncheckedReceiptReason {
             }
             Self::AfterEnd => "this copy ends before its entry; audit a newer one",
             Self::AfterDamage => "its entry is after the damage",
+            Self::Pruned => "the node has pruned its entry",
         })
     }
 }

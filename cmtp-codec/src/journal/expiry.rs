@@ -1,12 +1,15 @@
 //! Notes that record the expiry of messages (`cmtp-spec/spec/17-journal.md`, section Retention).
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use cmtp_spec::EntryType;
 
 use crate::hash::Digest;
+use crate::journal::base::Base;
 use crate::journal::erasure::{Degree, Erasure, digest};
+use crate::journal::index_ranges::IndexRanges;
 use crate::journal::record::Record;
 
 /// The content of an `expired` entry: the expired messages, and the facts about them that the node
@@ -84,17 +87,24 @@ impl fmt::Display for Expiry {
 pub struct Expired {
     emptied: BitSet,
     noted: BitSet,
+    /// The noted ranges that would fill a block of `noted`.
+    long_ranges: IndexRanges,
 }
 
 impl Expired {
     /// Records that the entry at `index` ends a message and that its record is emptied.
     pub fn emptied(&mut self, index: u64) {
-        self.emptied.insert(index..=index);
+        self.emptied.insert(index);
     }
 
     /// Records the ranges of an `expired` entry.
     pub fn note(&mut self, expiry: Expiry) {
-        expiry.pieces.into_iter().for_each(|range| self.noted.insert(range));
+        for range in expiry.pieces {
+            match range.end().saturating_sub(*range.start()) < BLOCK {
+                true => range.for_each(|index| self.noted.insert(index)),
+                false => self.long_ranges.insert(range),
+            }
+        }
     }
 
     /// Records an erasure note, and returns whether it refers to an emptied message.
@@ -102,46 +112,64 @@ impl Expired {
         let last = Erasure::read(note).and_then(|mut erasure| erasure.pieces.pop());
         let Some(last) = last.filter(|last| self.emptied.contains(*last)) else { return false };
         if Degree::of(note.entry.entry_type) == Some(Degree::Forget) {
-            self.noted.insert(last..=last);
+            self.noted.insert(last);
         }
         true
     }
 
+    /// [PRU-4] Records an erasure note, and returns whether it refers to a message of which `base` has left at most
+    /// remnants.
+    #[doc(hidden)]
+    pub fn note_pruned_erasure(&mut self, note: &Record, base: &Base) -> bool {
+        let pieces = Erasure::read(note).unwrap_or_default().pieces;
+        let is_gone = |index: &u64| base.is_pruned(*index) || self.emptied.contains(*index);
+        let is_pruned =
+            pieces.first().is_some_and(|it| *it < base.index && pieces.iter().all(is_gone));
+        if is_pruned && Degree::of(note.entry.entry_type) == Some(Degree::Forget) {
+            pieces.into_iter().for_each(|index| self.noted.insert(index));
+        }
+        is_pruned
+    }
+
     /// Returns whether a note records that both keys of this entry are destroyed.
     pub fn is_noted(&self, index: u64) -> bool {
-        self.noted.contains(index)
+        self.noted.contains(index) || self.long_ranges.contains(index)
     }
 
     /// Returns the last entry of each emptied message that no note accounts for.
     pub fn unnoted(&self) -> impl Iterator<Item = u64> {
-        let all = 0..self.emptied.0.len() as u64 * WORD;
-        all.filter(|&index| self.emptied.contains(index) && !self.is_noted(index))
+        self.emptied.iter().filter(|&index| !self.is_noted(index))
     }
 }
 
-/// A set of entry indexes.
+/// A set of entry indexes. It takes no memory for the pruned part of a journal.
 #[derive(Clone, Debug, Default)]
-struct BitSet(Vec<u64>);
+struct BitSet(BTreeMap<u64, [u64; WORDS]>);
 
 impl BitSet {
-    fn insert(&mut self, range: RangeInclusive<u64>) {
-        let (first, last) = range.into_inner();
-        let (from, to) = ((first / WORD) as usize, (last / WORD) as usize);
-        self.0.resize(self.0.len().max(to + 1), 0);
-        for at in from..=to {
-            let below = if at == from { first % WORD } else { 0 };
-            let above = if at == to { WORD - 1 - last % WORD } else { 0 };
-            self.0[at] |= (u64::MAX << below) & (u64::MAX >> above);
-        }
+    fn insert(&mut self, index: u64) {
+        self.0.entry(index / BLOCK).or_default()[word(index)] |= 1 << (index % WORD);
     }
 
     fn contains(&self, index: u64) -> bool {
-        let word = usize::try_from(index / WORD).ok().and_then(|at| self.0.get(at));
-        word.is_some_and(|word| word >> (index % WORD) & 1 == 1)
+        self.0.get(&(index / BLOCK)).is_some_and(|it| it[word(index)] >> (index % WORD) & 1 == 1)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().flat_map(|(block, words)| {
+            let all = (0..BLOCK).filter(|it| words[word(*it)] >> (it % WORD) & 1 == 1);
+            all.map(move |it| block * BLOCK + it)
+        })
     }
 }
 
+const fn word(index: u64) -> usize {
+    (index % BLOCK / WORD) as usize
+}
+
 const WORD: u64 = u64::BITS as u64;
+const WORDS: usize = 16;
+const BLOCK: u64 = WORD * WORDS as u64;
 
 #[cfg(test)]
 mod tests {
@@ -174,5 +202,8 @@ mod tests {
         (0..=200).for_each(|index| expired.emptied(index));
         expired.note(Expiry { pieces: vec![1..=62, 64..=64, 66..=199], ..Expiry::default() });
         assert_eq!(expired.unnoted().collect::<Vec<_>>(), [0, 63, 65, 200]);
+        [1 << 40, (1 << 40) + 1].into_iter().for_each(|index| expired.emptied(index));
+        expired.note(Expiry { pieces: vec![65..=1 << 40], ..Expiry::default() });
+        assert_eq!(expired.unnoted().collect::<Vec<_>>(), [0, 63, (1 << 40) + 1]);
     }
 }

@@ -1,5 +1,7 @@
 //! The right edge of a log's RFC 6962 tree, divided into tiles as in C2SP tlog-tiles.
 
+use std::ops::Range;
+
 use crate::hash::Digest;
 use crate::log::tile::tile_path;
 use crate::merkle::{Tree, node};
@@ -41,6 +43,35 @@ impl Tile {
         let left = size.saturating_sub(number.saturating_mul(Self::FULL as u64));
         let width = usize::try_from(left).unwrap_or(usize::MAX).min(Self::FULL);
         Self { level: 0, number, width }
+    }
+
+    /// Returns the last tile of each level in a log of `size` leaves, lowest level first. Its width is 0 if the
+    /// one before it is full.
+    #[doc(hidden)]
+    pub fn after(size: u64) -> impl Iterator<Item = Self> {
+        let hashes = std::iter::successors(Some(size), |it| Some(it >> BITS));
+        (0..).zip(hashes.take_while(|it| *it > 0)).map(|(level, hashes)| Self {
+            level,
+            number: hashes >> BITS,
+            width: (hashes % Self::FULL as u64) as usize,
+        })
+    }
+
+    /// Returns the tiles of all levels that have one of `leaves`, in a log that ends with them.
+    #[doc(hidden)]
+    pub fn covering(leaves: Range<u64>) -> impl Iterator<Item = Self> {
+        Self::after(leaves.end).flat_map(move |last| {
+            let first = leaves.start.checked_shr((u32::from(last.level) + 1) * BITS).unwrap_or(0);
+            let full = (first..last.number).map(move |number| Self { number, ..last.full() });
+            full.chain((last.width > 0).then_some(last))
+        })
+    }
+
+    /// Returns the width of the tile at this position in a log of `size` leaves.
+    #[doc(hidden)]
+    pub fn width_in(self, size: u64) -> usize {
+        let hashes = size.checked_shr(u32::from(self.level) * BITS).unwrap_or(0);
+        Self::of_leaf(self.number.saturating_mul(Self::FULL as u64), hashes).width
     }
 
     fn to_tlog_tile(self, is_data: bool) -> tlog_tiles::Tile {

@@ -68,6 +68,9 @@ pub struct ActiveSettings {
     /// The age in seconds at which calls expire, if it is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_age: Option<u64>,
+    /// The same for the hashes of expired entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_log_age: Option<u64>,
 }
 
 /// One page of a node's sessions.

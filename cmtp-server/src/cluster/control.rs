@@ -27,7 +27,7 @@ use crate::node::keys::CHECKPOINT_WAIT;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
-use crate::storage::cluster::{DUPLEX_LEVEL, MemberId, NATS_LEVEL, Peer};
+use crate::storage::cluster::{DUPLEX_LEVEL, MemberId, NATS_LEVEL, PRUNING_LEVEL, Peer};
 
 /// A control request. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -212,6 +212,12 @@ impl MemberState {
                 if config.needs_nats_level() && !self.consensus.status().allows(NATS_LEVEL) {
                     return Err(io::Error::other(NATS_NEEDS_UPGRADE));
                 }
+                // [PRU-10] Nor could it catch up with a pruned journal.
+                if config.retention_log_age.is_some()
+                    && !self.consensus.status().allows(PRUNING_LEVEL)
+                {
+                    return Err(io::Error::other(PRUNING_NEEDS_UPGRADE));
+                }
                 let before = node.pipeline().live();
                 let is_applied = node
                     .apply(&self.standby, &settings, &replaces)
@@ -270,4 +276,5 @@ const NOT_INVITED: &str = "the invitation is no longer valid: it was used or is 
                            leader or the members have changed; run `cmtpd cluster invite` again";
 const NO_SUCCESSOR: &str = "no such voter is reachable and fit to lead; see `cmtpd cluster status`";
 const APPLY_WAIT: Duration = Duration::from_secs(5);
+const PRUNING_NEEDS_UPGRADE: &str = "retention.log-age needs a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first";
 const NATS_NEEDS_UPGRADE: &str = "a NATS route with `api`, `refusals` or capitals in `headers` needs a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first";

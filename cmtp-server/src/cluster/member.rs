@@ -288,6 +288,7 @@ impl Member {
             () = self.state.keep_stamps() => None,
             () = self.state.keep_checking_journal() => None,
             () = standby.replica.keep_clean(consensus) => None,
+            () = self.state.keep_pruned() => None,
             reason = consensus.failed() => Some(reason),
             reason = standby.replica.journal().failed() => Some(reason),
             Ok(reason) = failure.wait_for(Option::is_some) => reason.clone(),

@@ -206,6 +206,14 @@ pub enum ConfigError {
         /// The configured value.
         age: String,
     },
+    /// `retention.log-age` is invalid, or is shorter than `retention.age`.
+    #[error(
+        "retention.log-age {log_age:?}: expected a time such as \"90d\" or \"1y\" that is at least retention.age, which must be set too"
+    )]
+    RetentionLogAge {
+        /// The configured value.
+        log_age: String,
+    },
     /// `retention.versions` is 0.
     #[error(
         "retention.versions 0: choose at least 1, which keeps only the current value, or omit it for no limit"

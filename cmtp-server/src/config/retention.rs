@@ -6,7 +6,7 @@ use cmtp_base::text::{duration, format_duration, period};
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
-use crate::config::ConfigError;
+use crate::config::{Config, ConfigError};
 
 /// Expiry of messages: `cmtp-spec/spec/17-journal.md`, section Retention. By default none expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,7 @@ impl RetentionSettings {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RetentionTable {
     age: Option<String>,
+    log_age: Option<String>,
     versions: Option<u64>,
     clock_wait: Option<String>,
 }
@@ -36,18 +37,24 @@ impl RetentionTable {
     pub(super) const CLOCK_WAIT: Duration = Duration::from_secs(HOUR);
 
     /// `None` if every key has its default.
-    pub(super) fn of(settings: RetentionSettings, clock_wait: Duration) -> Option<Self> {
-        let age = settings.age.map(|age| match age.as_secs() {
-            seconds if seconds % DAY == 0 => format!("{}d", seconds / DAY),
-            seconds if seconds % HOUR == 0 => format!("{}h", seconds / HOUR),
-            _ => format_duration(age),
-        });
-        let clock_wait = (clock_wait != Self::CLOCK_WAIT).then(|| format_duration(clock_wait));
-        (settings != RetentionSettings::default() || clock_wait.is_some()).then_some(Self {
-            age,
+    pub(super) fn of(config: &Config) -> Option<Self> {
+        let Config { retention: settings, retention_clock_wait: wait, .. } = *config;
+        let clock_wait = (wait != Self::CLOCK_WAIT).then(|| format_duration(wait));
+        (settings != RetentionSettings::default() || clock_wait.is_some()).then(|| Self {
+            age: settings.age.map(format_age),
+            log_age: config.retention_log_age.map(format_age),
             versions: settings.versions,
             clock_wait,
         })
+    }
+
+    /// [PRU-2] The log can't lose the hash of an entry that the journal still has.
+    pub(super) fn log_age(&self) -> Result<Option<Duration>, ConfigError> {
+        let Some(text) = &self.log_age else { return Ok(None) };
+        // The error for an invalid `age` is another.
+        let least = self.age.as_deref().map(|it| age(it).unwrap_or_default());
+        let log_age = age(text).filter(|it| least.is_some_and(|least| *it >= least));
+        log_age.map(Some).ok_or_else(|| ConfigError::RetentionLogAge { log_age: text.clone() })
     }
 
     pub(super) fn clock_wait(&self) -> Result<Duration, ConfigError> {
@@ -61,6 +68,14 @@ impl RetentionTable {
         }
         let age = self.age.map(|text| age(&text).ok_or(ConfigError::RetentionAge { age: text }));
         Ok(RetentionSettings { age: age.transpose()?, versions: self.versions })
+    }
+}
+
+fn format_age(age: Duration) -> String {
+    match age.as_secs() {
+        seconds if seconds % DAY == 0 => format!("{}d", seconds / DAY),
+        seconds if seconds % HOUR == 0 => format!("{}h", seconds / HOUR),
+        _ => format_duration(age),
     }
 }
 

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::platform;
 use cmtp_codec::{Mark, PublicKey};
+use cmtp_journal::base;
 
 use crate::builtin::evidence::erase::EraseError;
 use crate::clock::now;
@@ -164,7 +165,8 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let node = keys.public();
     let mut left_out = Vec::new();
     let newest = copy_other_logs(&data.join(LOG), &to.join(LOG), keys, &mut left_out)?;
-    let mut tree = LogCopy::open(data, to, keys, newest)?;
+    let base = base::read(&data.join(JOURNAL)).map_err(JournalOpenError::from)?;
+    let mut tree = LogCopy::open(data, to, keys, newest, &base.base)?;
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.
         copy_dir(&data.join(MINED), &to.join(MINED), &is_transient, &mut left_out)?;
@@ -173,7 +175,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     create_private_dir(&journal)?;
     let mut copying =
         JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0, last_entry: 0 };
-    let entries = copying.all()?;
+    let entries = copying.all(&base)?;
     let last_entry = copying.last_entry;
     if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
         // The copy may have both the record of an erasure and the keys that it should destroy.

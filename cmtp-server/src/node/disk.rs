@@ -36,7 +36,9 @@ impl Node {
 fn low_space(Disk { free, size, free_inodes, inodes }: Disk) -> Option<String> {
     if free < (size / LOW_SHARE).min(LOW_BYTES) {
         return Some(format!(
-            "the journal's disk has only {} MB free; enlarge it, or set a shorter retention.age",
+            "the journal's disk has only {} MB free; enlarge it, or set a shorter retention.age. \
+             Only retention.log-age removes expired calls completely; the node then can't prove that \
+             an older call is in its log",
             free / 1_000_000
         ));
     }

@@ -142,6 +142,7 @@ impl Monitor {
                 .collect(),
             peers_digest: digest(&iam.peers.list().to_note()),
             retention_age: live.config.retention.age.map(|it| it.as_secs()),
+            retention_log_age: live.config.retention_log_age.map(|it| it.as_secs()),
         }
     }
 

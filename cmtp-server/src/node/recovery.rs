@@ -17,6 +17,7 @@ use crate::builtin::{contracts, names, state};
 use crate::node::lost_entries::{FailOn, LostEntries};
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
+use crate::storage::journal::unless_pruned;
 use crate::storage::journal::{
     Draft, History, JournalOpenError, Pending, RecoveredJournal, unfinished,
 };
@@ -180,12 +181,17 @@ fn apply_commit(
     more_rows: &impl Fn(u64, &Record) -> io::Result<Vec<Row>>,
 ) -> Result<(), RebuildError> {
     let index = state_rows.index();
+    let base = erased.found.base();
     let (mut rows, mut forgotten) = (Vec::new(), 0);
     for (at, piece) in (commit.first..).zip(&commit.pieces) {
         // This node commits each piece of a message separately, but another writer may combine
         // them.
         if (commit.first..at).contains(&piece.begin) {
             index.merge(std::mem::take(&mut rows), index.next());
+        }
+        // [PRU-4] The end of its message may be pruned, and would then never remove its rows.
+        if base.is_remnant(piece) && !piece.entry.ends_message() {
+            continue;
         }
         erased.hint_names(index, piece)?;
         let mut derived = derive_rows(index, at, piece)?;
@@ -238,7 +244,7 @@ impl ErasedProgress<'_> {
         let Some(&first) = erasure.pieces.first() else { return Ok(()) };
         let mut keys = Vec::new();
         for &at in erasure.pieces.iter().chain(&erasure.void) {
-            match names::name_write(&self.found.piece(at)?) {
+            match unless_pruned(self.found.piece(at))?.as_ref().and_then(names::name_write) {
                 Some(record) => keys.extend(record.rows().into_iter().map(|row| row.key)),
                 // It may have been readable when it was written to the index file.
                 None if at < self.start => return Ok(()),

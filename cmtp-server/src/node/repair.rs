@@ -11,8 +11,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use cmtp_client::audit::AuditError;
+use cmtp_codec::journal::{Base, KeptSegment};
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, Hidden, Record};
 use cmtp_codec::{Entry, PublicKey};
+use cmtp_journal::base;
 use cmtp_journal::files::{self, FileKind};
 use cmtp_journal::{Cause, Gap, Item, KeySource, Reader, Remains, Step};
 use cmtp_spec::EntryType;
@@ -20,6 +22,8 @@ use cmtp_spec::EntryType;
 use crate::config::{JOURNAL, LOG};
 use crate::node::repair::copy::JournalCopy;
 use crate::node_keys::NodeKeys;
+use crate::storage::journal::EntryBytes;
+use crate::storage::journal::base::write_kept;
 use crate::storage::journal::{JournalOpenError, SignatureCheck, Survey, extend, lock};
 use crate::storage::log::{LogDir, LogError, newest_checkpoint};
 
@@ -44,6 +48,7 @@ pub fn repair_journal(
     let checkpoint = newest_checkpoint(&data.join(LOG), keys)?;
     let (log, logged) = checkpoint.map_or((0, 0), |(number, it)| (number, it.size));
     let mut repair = Repair {
+        base: base::read(&dir).map_err(JournalOpenError::from)?.base,
         dir,
         node: keys.public(),
         log: LogDir::new(data.join(LOG).join(log.to_string())),
@@ -70,6 +75,7 @@ pub fn repair_journal(
 struct Repair {
     dir: PathBuf,
     node: PublicKey,
+    base: Base,
     /// The directory of the newest log, and the size of its checkpoint.
     log: LogDir,
     logged: u64,
@@ -80,27 +86,56 @@ struct Repair {
 /// One segment or write-ahead log.
 struct JournalFile {
     kind: FileKind,
+    /// Its entries. Of kept commits, those from the first damaged run to the last.
     entries: Range<u64>,
+    kept: Option<KeptSegment>,
 }
 
 impl Repair {
     /// Returns the first entry of each file that it has rewritten.
     fn all(&mut self, survey: &Survey) -> Result<Vec<u64>, RepairError> {
-        let files = files::list(&self.dir).map_err(self.io())?;
-        let mut starts = Vec::from_iter(survey.damaged.iter().map(|it| match it.cause {
+        let files = files::list(&self.dir).map_err(self.io())?.split_off(&self.base.index);
+        let mut rewritten = self.all_kept(survey)?;
+        let others = survey.damaged.iter().filter(|it| it.first < KeptSegment::NUMBER_END);
+        let mut starts = Vec::from_iter(others.map(|it| match it.cause {
             Cause::Missing(_) => it.entries.start,
             _ => it.first,
         }));
         // [JRN-7] Damage to the last commits looks like a torn write, but the log knows of them.
         starts.extend((survey.entries < self.logged).then_some(survey.entries));
         let damaged = starts.into_iter().filter_map(|it| files.range(..=it).next_back());
-        let mut rewritten = Vec::new();
         for (&first, &kind) in BTreeMap::from_iter(damaged) {
             let next = files.range(first + 1..).next().map(|(next, _)| *next);
             let entries = first..next.unwrap_or(survey.entries.max(self.logged));
-            if let Some(commits) = self.repaired(&JournalFile { kind, entries }, survey)? {
+            if let Some(commits) =
+                self.repaired(&JournalFile { kind, entries, kept: None }, survey)?
+            {
                 extend::replace(&self.dir, &self.node, first, commits).map_err(self.io())?;
                 rewritten.push(first);
+            }
+        }
+        Ok(rewritten)
+    }
+
+    /// Like [`Self::all`], for the segments of kept commits.
+    fn all_kept(&mut self, survey: &Survey) -> Result<Vec<u64>, RepairError> {
+        let mut rewritten = Vec::new();
+        for kept in self.base.segments.clone() {
+            let id = files::id_of(&kept);
+            let damaged =
+                || survey.damaged.iter().filter(|it| it.first == id).map(|it| &it.entries);
+            let (Some(start), Some(end)) =
+                (damaged().map(|it| it.start).min(), damaged().map(|it| it.end).max())
+            else {
+                continue;
+            };
+            let start = self.base.stored_before(start + 1).map_or(start, |run| run.start);
+            let kind = FileKind::Segment { wal_remains: false };
+            let file = JournalFile { kind, entries: start..end, kept: Some(kept.clone()) };
+            if let Some(commits) = self.repaired(&file, survey)? {
+                let commits = commits.into_iter().map(Ok);
+                write_kept(&self.dir, &self.node, kept.number, commits).map_err(self.io())?;
+                rewritten.push(id);
             }
         }
         Ok(rewritten)
@@ -113,7 +148,7 @@ impl Repair {
         survey: &Survey,
     ) -> Result<Option<Vec<Commit>>, RepairError> {
         let copies = match &self.copy {
-            Some(copy) => copy.commits(file.entries.clone())?,
+            Some(copy) => copy.commits(file.entries.clone(), &self.base)?,
             None => BTreeMap::new(),
         };
         let mut reader = Reader::new(&self.dir, self.node, KeySource::Segment);
@@ -135,7 +170,10 @@ impl Repair {
         }
         let rest = reader.next_index()..file.entries.end;
         if file.kind == FileKind::Wal && !rest.is_empty() {
-            let Some(found) = self.take(rest, &copies) else { return Ok(None) };
+            let logged = self.log.entries(self.logged, rest.clone());
+            let Some(found) = logged.and_then(|it| self.take(rest, &it, &copies)) else {
+                return Ok(None);
+            };
             commits.extend(found);
             has_changed = true;
         }
@@ -156,8 +194,16 @@ impl Repair {
         copies: &BTreeMap<u64, Commit>,
     ) -> Option<Vec<Commit>> {
         let entries = gap.damage.entries;
+        // The log has no bundles before the base.
+        let own = match (&file.kept, &gap.remains) {
+            (None, _) => self.log.entries(self.logged, entries.clone()),
+            (Some(_), Remains::Entries(it)) => {
+                Some(it.pieces.iter().map(|it| it.entry.to_bytes()).collect())
+            }
+            (Some(_), _) => Some(Vec::new()),
+        };
         if let Remains::Records(mut commit) = gap.remains {
-            let logged = self.log.entries(self.logged, entries.clone()).unwrap_or_default();
+            let logged = own.unwrap_or_default();
             let copied = copies.get(&commit.first).into_iter().flat_map(|it| &it.pieces);
             let logged = Vec::from_iter(logged.iter().filter_map(Entry::from_bytes));
             // The record's own signature confirms the entries.
@@ -169,7 +215,7 @@ impl Repair {
             }
             return None;
         }
-        let mut commits = self.take(entries.clone(), copies)?;
+        let mut commits = self.take(entries.clone(), &own?, copies)?;
         if commits.iter().map(|it| it.pieces.len() as u64).sum::<u64>()
             != entries.end - entries.start
         {
@@ -178,7 +224,8 @@ impl Repair {
         // [ERA-3] No key is destroyed while it is in a write-ahead log. In a segment, the node's own keys count.
         if file.kind != FileKind::Wal {
             let own =
-                extend::stored_keys(&self.dir, file.entries.start, entries).unwrap_or_default();
+                extend::stored_keys(&self.dir, file.entries.start, file.kept.as_ref(), entries)
+                    .unwrap_or_default();
             let mut own = own.as_chunks().0.iter().copied().map(EncryptionKeys);
             for piece in commits.iter_mut().flat_map(|it| &mut it.pieces) {
                 piece.hidden.keys = own.next().unwrap_or(Hidden::EMPTIED.keys);
@@ -187,14 +234,18 @@ impl Repair {
         Some(commits)
     }
 
-    /// Returns the copies of the commits that have `entries`, if the node's log has the same entries.
-    fn take(&mut self, entries: Range<u64>, copies: &BTreeMap<u64, Commit>) -> Option<Vec<Commit>> {
-        let logged = self.log.entries(self.logged, entries.clone())?;
+    /// Returns the copies of the commits that have `entries`, if they agree with those that are `logged`.
+    fn take(
+        &mut self,
+        entries: Range<u64>,
+        logged: &[EntryBytes],
+        copies: &BTreeMap<u64, Commit>,
+    ) -> Option<Vec<Commit>> {
         let mut commits = Vec::new();
         let mut next = entries.start;
         while next < entries.end {
             let commit = copies.get(&next).filter(|it| !it.pieces.is_empty())?;
-            let logged = &logged[(next - entries.start) as usize..];
+            let logged = logged.iter().skip((next - entries.start) as usize);
             let is_same =
                 commit.pieces.iter().zip(logged).all(|(it, own)| it.entry.to_bytes() == *own);
             if !is_same || !self.signatures.is_signed(commit) {

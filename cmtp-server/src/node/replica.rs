@@ -8,6 +8,7 @@ mod check;
 mod cleanup;
 mod damage;
 mod import;
+mod kept;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use cmtp_spec::EntryType;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::builtin::evidence::retention::Storage;
 use crate::builtin::state;
 use crate::config::{Config, JOURNAL, LOG, LogSettings};
 use crate::node::error::NodeError;
@@ -34,6 +36,7 @@ pub(crate) use crate::node::replica::import::is_importing;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{Differs, Export, Health, KeyPrint, Proposal, Replicated};
 use crate::storage::index::Index;
+use crate::storage::journal::unless_pruned;
 use crate::storage::journal::{
     Appender, History, Journal, JournalConfig, JournalMetrics, JournalReport, Proposed,
     RecoveredJournal, ReplicaJournal,
@@ -57,6 +60,8 @@ pub(crate) struct Replica {
     /// Held while keys are destroyed or the index is rebuilt.
     maintenance: Mutex<()>,
     snapshot: Mutex<Option<check::Snapshot>>,
+    /// The part of the leader's pruned journal that has arrived so far.
+    received: Mutex<Option<kept::Received>>,
     /// The number of the journal's last key list.
     noted_list: AtomicU64,
     /// The damage that was found in the journal, now or before a restart.
@@ -102,6 +107,7 @@ impl Replica {
             needs_cleanup: Notify::new(),
             maintenance: Mutex::default(),
             snapshot: Mutex::default(),
+            received: Mutex::default(),
             damage: Mutex::new(recorded_damage(&config.data)),
             noted_list: AtomicU64::new(0),
             room: AtomicU64::new(0),
@@ -116,7 +122,7 @@ impl Replica {
         self.storage.journal()
     }
 
-    pub(super) const fn index(&self) -> &Arc<Index> {
+    pub(crate) const fn index(&self) -> &Arc<Index> {
         self.rows.index()
     }
 
@@ -151,6 +157,20 @@ impl Replica {
         log.map_or(0, |(_, log)| log.checkpoint().size)
     }
 
+    /// Returns what pruning needs, unless the member is copying a journal. Blocks on the disk.
+    pub(crate) fn to_prune(&self) -> io::Result<Option<Storage>> {
+        if is_importing(&self.data) {
+            return Ok(None);
+        }
+        Ok(Some(Storage {
+            data: self.data.clone(),
+            journal: Arc::clone(self.journal()),
+            index: Arc::clone(self.index()),
+            log: self.log().map_err(io::Error::other)?,
+            listed_size: 0,
+        }))
+    }
+
     /// Makes everything durable, and closes the files.
     pub(crate) fn close(&self) {
         if let Some((_, log)) = self.log.lock().take() {
@@ -173,8 +193,9 @@ impl Replica {
             }
             return appender.append(commit, |history, commit| self.update_index(history, commit));
         }
-        let own = self.journal().follow().entries(commit.first, commit.pieces.len())?;
-        if commit.pieces.iter().map(|piece| piece.entry.to_bytes()).eq(own) {
+        let own =
+            unless_pruned(self.journal().follow().entries(commit.first, commit.pieces.len()))?;
+        if own.is_none_or(|own| commit.pieces.iter().map(|piece| piece.entry.to_bytes()).eq(own)) {
             return Ok(());
         }
         let entries = appender.next().min(commit.first + commit.pieces.len() as u64);
@@ -294,11 +315,18 @@ impl Replicated for Replica {
     }
 
     fn export(&self, from: u64) -> io::Result<Export> {
-        self.export_commits(from)
+        if from < self.base() { self.export_kept(from) } else { self.export_commits(from) }
     }
 
-    fn import(&self, commits: Bytes) -> io::Result<()> {
-        self.import_commits(commits)
+    fn base(&self) -> u64 {
+        self.journal().base().index
+    }
+
+    fn import(&self, commits: Bytes) -> io::Result<u64> {
+        match commits.strip_prefix(kept::MAGIC) {
+            Some(batch) => self.import_kept(batch),
+            None => self.import_commits(commits).map(|()| self.journal().entries()),
+        }
     }
 
     fn keys(&self) -> Bytes {

@@ -58,6 +58,8 @@ pub(crate) enum WarningSubject {
     OwnSession,
     /// The directory of peers.
     Peers,
+    /// Anything that keeps expired entries on the disk.
+    Pruning,
     /// Anything that delays retention.
     Retention,
     /// The free space of the journal's disk.

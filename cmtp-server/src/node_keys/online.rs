@@ -150,22 +150,27 @@ impl OnlineKeys {
         self.stored.retain(|(purpose, _)| purpose == RETIRED || ERASED.contains(&purpose.as_str()));
     }
 
-    /// Writes the file atomically. [NKY-17] The header of a node with peers stays.
+    /// Writes the file atomically. [NKY-17] The header keeps its [`LocalWords`].
     pub(super) fn save(&self, data: &Path, existing: Existing) -> Result<(), NodeKeysError> {
-        self.write(data, has_peers_header(data)?, existing)
+        self.write(data, LocalWords::read(data)?, existing)
     }
 
-    fn write(&self, data: &Path, has_peers: bool, existing: Existing) -> Result<(), NodeKeysError> {
+    fn write(
+        &self,
+        data: &Path,
+        words: LocalWords,
+        existing: Existing,
+    ) -> Result<(), NodeKeysError> {
         let path = data.join(FILE);
-        write_whole(&path, self.file_text(data, has_peers)?.as_bytes(), existing)
+        write_whole(&path, self.file_text(data, words)?.as_bytes(), existing)
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 
     /// Returns the content for the file in the data directory `data`.
-    fn file_text(&self, data: &Path, has_peers: bool) -> Result<String, NodeKeysError> {
+    fn file_text(&self, data: &Path, words: LocalWords) -> Result<String, NodeKeysError> {
         // [CLU-39] Members compare their keys instead, also with older releases.
         let checksum = (!self.is_member).then(|| checksum(&self.secret, &self.stored));
-        let text = self.text_under(&self.header(has_peers), checksum);
+        let text = self.text_under(&self.header(words), checksum);
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path: data.join(FILE) });
@@ -175,13 +180,17 @@ impl OnlineKeys {
 
     /// Returns the text for another member, which chooses the header by its own journal.
     pub(super) fn to_text(&self) -> String {
-        self.text_under(&self.header(false), None)
+        self.text_under(&self.header(LocalWords::default()), None)
     }
 
-    fn header(&self, has_peers: bool) -> String {
+    fn header(&self, words: LocalWords) -> String {
         let word = |is_set, word| if is_set { word } else { "" };
-        let words =
-            [word(self.takes_duplex, DUPLEX), word(has_peers, PEER), word(self.is_member, MEMBER)];
+        let words = [
+            word(words.has_base, PRUNED),
+            word(self.takes_duplex, DUPLEX),
+            word(words.has_peers, PEER),
+            word(self.is_member, MEMBER),
+        ];
         format!("cmtp-{}{HEADER_END}", words.concat())
     }
 
@@ -203,7 +212,7 @@ impl OnlineKeys {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let [takes_duplex, _, is_member] = header_words(lines.next()?)?;
+        let [_, takes_duplex, _, is_member] = header_words(lines.next()?)?;
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -235,12 +244,13 @@ impl NodeKeys {
     ///
     /// Call this before a `peers` entry is journalled. Blocks on the disk.
     pub(crate) fn mark_peers(data: &Path) -> Result<(), NodeKeysError> {
-        if has_peers_header(data)? {
-            return Ok(());
-        }
-        let _lock = lock(data)?;
-        let lost = || NodeKeysError::Lost { path: data.join(FILE) };
-        OnlineKeys::load(data)?.ok_or_else(lost)?.write(data, true, Existing::Replace)
+        LocalWords::change(data, |it| LocalWords { has_peers: true, ..it })
+    }
+
+    /// [PRU-3] Like [`Self::mark_peers`], for releases that can't read a pruned journal. Call this before the first
+    /// base is written.
+    pub(crate) fn mark_base(data: &Path) -> Result<(), NodeKeysError> {
+        LocalWords::change(data, |it| LocalWords { has_base: true, ..it })
     }
 
     /// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
@@ -255,7 +265,7 @@ impl NodeKeys {
         let keys =
             OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
         // The checksum is not worth the risk of a write in place.
-        replace_atomically(&path, keys.file_text(data, has_peers_header(data)?)?.as_bytes())
+        replace_atomically(&path, keys.file_text(data, LocalWords::read(data)?)?.as_bytes())
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 
@@ -282,23 +292,44 @@ fn checksum(secret: &[u8; 32], stored: &[(String, [u8; 32])]) -> [u8; 32] {
     Digest::of(&bytes).0
 }
 
-/// Returns which of the words for duplex calls, peers and a member a header has.
-fn header_words(line: &str) -> Option<[bool; 3]> {
+/// Returns which of the words for a base, duplex calls, peers and a member a header has.
+fn header_words(line: &str) -> Option<[bool; 4]> {
     let mut rest = line.strip_prefix("cmtp-")?;
-    let words =
-        [DUPLEX, PEER, MEMBER].map(|word| rest.strip_prefix(word).map(|it| rest = it).is_some());
+    let words = [PRUNED, DUPLEX, PEER, MEMBER]
+        .map(|word| rest.strip_prefix(word).map(|it| rest = it).is_some());
     (rest == HEADER_END).then_some(words)
 }
 
-fn has_peers_header(data: &Path) -> Result<bool, NodeKeysError> {
-    let path = data.join(FILE);
-    match fs::read(&path) {
-        Ok(text) => {
-            let words = String::from_utf8_lossy(&text).lines().next().and_then(header_words);
-            Ok(matches!(words, Some([_, true, _])))
+/// The words of the header that depend on the data directory's own journal.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct LocalWords {
+    has_base: bool,
+    has_peers: bool,
+}
+
+impl LocalWords {
+    fn read(data: &Path) -> Result<Self, NodeKeysError> {
+        let path = data.join(FILE);
+        match fs::read(&path) {
+            Ok(text) => {
+                let words = String::from_utf8_lossy(&text).lines().next().and_then(header_words);
+                let [has_base, _, has_peers, _] = words.unwrap_or_default();
+                Ok(Self { has_base, has_peers })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(source) => Err(NodeKeysError::Io { path, source }),
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(source) => Err(NodeKeysError::Io { path, source }),
+    }
+
+    fn change(data: &Path, change: impl Fn(Self) -> Self) -> Result<(), NodeKeysError> {
+        let words = Self::read(data)?;
+        if change(words) == words {
+            return Ok(());
+        }
+        let _lock = lock(data)?;
+        let lost = || NodeKeysError::Lost { path: data.join(FILE) };
+        let keys = OnlineKeys::load(data)?.ok_or_else(lost)?;
+        keys.write(data, change(Self::read(data)?), Existing::Replace)
     }
 }
 
@@ -386,6 +417,7 @@ fn decode(hex: &str) -> Option<[u8; 32]> {
 
 pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
+const PRUNED: &str = "pruned-";
 const DUPLEX: &str = "duplex-";
 const PEER: &str = "peer-";
 const MEMBER: &str = "member-";

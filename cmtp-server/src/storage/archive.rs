@@ -36,6 +36,7 @@ pub(crate) use crate::storage::archive::sweeper::{Sweeper, Swept};
 use crate::storage::archive::tail::Tail;
 pub(crate) use crate::storage::archive::uploader::{Uploaded, Uploader};
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 use crate::storage::log::LogError;
 
 /// An error that interrupts the writes to an archive.
@@ -139,6 +140,27 @@ fn write_part(
     commits: Vec<Commit>,
 ) -> Result<(), UploadError> {
     let (records, keys) = part.encode(&archive.did, commits);
+    write_keys(archive, lease, part, keys)?;
+    let name = part.name(Shelf::Records);
+    let records = bytes::Bytes::from(records);
+    lease.check()?;
+    // Without a condition, a request that arrives late could replace the part of a restored copy.
+    match archive.records.replace(&name, records.clone(), None) {
+        Err(ArchiveError::Conflict { .. }) => {
+            lease.check()?;
+            archive.records.put(&name, records)?
+        }
+        written => written?,
+    };
+    Ok(())
+}
+
+fn write_keys(
+    archive: &NodeArchive,
+    lease: &Lease,
+    part: Part,
+    keys: Vec<u8>,
+) -> Result<(), UploadError> {
     let (name, keys) = (part.name(Shelf::Keys), bytes::Bytes::from(keys));
     lease.check()?;
     // Without a condition, a request that arrives late could bring destroyed keys back.
@@ -157,19 +179,7 @@ fn write_part(
         }
         written => written,
     };
-    check_unversioned(&archive.keys, &written?)?;
-    let name = part.name(Shelf::Records);
-    let records = bytes::Bytes::from(records);
-    lease.check()?;
-    // Without a condition, a request that arrives late could replace the part of a restored copy.
-    match archive.records.replace(&name, records.clone(), None) {
-        Err(ArchiveError::Conflict { .. }) => {
-            lease.check()?;
-            archive.records.put(&name, records)?
-        }
-        written => written?,
-    };
-    Ok(())
+    check_unversioned(&archive.keys, &written?)
 }
 
 /// Deletes both objects of `part`.
@@ -199,7 +209,8 @@ impl OwnEntries<'_> {
         let Some((index, last)) = entries.take_while(|(index, _)| *index < self.size).last() else {
             return Ok(false);
         };
-        Ok(self.journal.entries(index, 1)?.first().is_some_and(|it| *it != last.entry.to_bytes()))
+        let own = unless_pruned(self.journal.entries(index, 1))?.unwrap_or_default();
+        Ok(own.first().is_some_and(|it| *it != last.entry.to_bytes()))
     }
 }
 
@@ -211,7 +222,8 @@ fn delete_if_stray(
 ) -> Result<bool, UploadError> {
     let is_stray = match archive.clone().without_keys().read(part) {
         Ok(commits) => own.differ_from(&commits.unwrap_or_default())?,
-        Err(ArchiveError::Damaged { .. }) => true,
+        // [PRU-9] The journal could not replace it.
+        Err(ArchiveError::Damaged { .. }) => part.first >= own.journal.base().index,
         Err(ArchiveError::Frozen { .. }) => false,
         Err(error) => return Err(error.into()),
     };
@@ -231,6 +243,18 @@ fn read_commits(journal: &Follower, entries: Range<u64>, bytes: usize) -> io::Re
         commits.push(commit);
     }
     Ok(commits)
+}
+
+/// Reads the commits of the merged `part`, from the archive if some of them are pruned.
+fn read_part(
+    archive: &NodeArchive,
+    journal: &Follower,
+    part: Part,
+) -> Result<Vec<Commit>, UploadError> {
+    match unless_pruned(read_commits(journal, part.first..part.end, 2 * PART_BYTES))? {
+        Some(commits) => Ok(commits),
+        None => Ok(archive.read(part)?.unwrap_or_default()),
+    }
 }
 
 /// Returns the part that `commits` form, unless there are none.

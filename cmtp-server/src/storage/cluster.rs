@@ -63,3 +63,5 @@ const PEERS_LEVEL: u32 = 3;
 pub(crate) const DUPLEX_LEVEL: u32 = 4;
 /// The format level from which the configuration may have an API on NATS.
 pub(crate) const NATS_LEVEL: u32 = 5;
+/// The format level from which members may prune their journals.
+pub(crate) const PRUNING_LEVEL: u32 = 5;

@@ -12,6 +12,7 @@
 //! In a cluster, the proposer takes the groups instead, and each member's [`ReplicaJournal`] writes
 //! the commits that Raft has agreed on.
 
+pub(crate) mod base;
 mod batcher;
 mod body;
 mod catalog;
@@ -33,6 +34,7 @@ mod mover;
 mod offsets;
 mod open;
 mod proposer;
+mod prune;
 mod readers;
 mod recovery;
 mod replica;
@@ -59,6 +61,7 @@ use std::thread::JoinHandle;
 
 use bytes::BytesMut;
 use cmtp_base::entropy::{self, NoEntropy};
+use cmtp_codec::journal::Base;
 use cmtp_codec::journal::{
     Commit, Degree, EncryptionKeys, Hidden, MessageReader, Record, RecordError,
 };
@@ -96,7 +99,9 @@ pub use crate::storage::journal::scan::JournalReport;
 pub(crate) use crate::storage::journal::scan::last_time;
 pub(crate) use crate::storage::journal::signers::SignatureCheck;
 use crate::storage::journal::store::JournalStore;
-pub(crate) use crate::storage::journal::store::{Check, EntryBytes, UnreadableEntry};
+pub(crate) use crate::storage::journal::store::{
+    Check, EntryBytes, UnreadableEntry, is_pruned, unless_pruned,
+};
 pub(crate) use crate::storage::journal::survey::Survey;
 
 /// A node's journal. Closing it makes every entry durable.
@@ -152,6 +157,11 @@ impl Follower {
     /// Returns the number of entries written, durable or not.
     pub(crate) fn written(&self) -> u64 {
         self.store.written().max(self.durable())
+    }
+
+    /// Returns the base. A read of an earlier entry may fail, which [`is_pruned`] tells from other errors.
+    pub(crate) fn base(&self) -> Arc<Base> {
+        self.store.base()
     }
 
     /// Returns the number of the current transparency log.
@@ -265,12 +275,21 @@ impl Follower {
         &self.store.filter_keys
     }
 
+    /// Returns the time of the first intact commit that ends after entry `index`. Blocks on the disk.
+    pub(crate) fn time_from(&self, index: u64) -> io::Result<Option<u64>> {
+        self.store.time_from(index)
+    }
+
+    /// Returns the time of the first durable entry from `index` on that is not pruned. Blocks on the disk.
+    pub(crate) fn stated_time(&self, index: u64) -> io::Result<Option<u64>> {
+        let (_, entries) = self.stored_entries(index, 1)?;
+        Ok(entries.first().and_then(Entry::from_bytes).map(|it| it.time))
+    }
+
     /// Returns the newest durable entry that is not later than `time`. Blocks on the disk.
     pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<DatedEntry>> {
         let end = self.durable();
-        let stated = |index| {
-            Ok(self.entries(index, 1)?.first().and_then(Entry::from_bytes).map(|it| it.time))
-        };
+        let stated = |index| self.stated_time(index);
         let around = self.store.catalog.entries_around(time);
         let found =
             last_until(time, around.start.min(end).saturating_sub(1)..around.end.min(end), stated)?;
@@ -295,6 +314,21 @@ impl Follower {
         let mut entries = self.store.entries(from, left.min(max))?;
         entries.truncate(left.min(max));
         Ok(entries)
+    }
+
+    /// Like [`Self::entries`], but starts with the first entry from `from` on that is not pruned. Also returns its index.
+    pub(crate) fn stored_entries(
+        &self,
+        from: u64,
+        max: usize,
+    ) -> io::Result<(u64, Vec<EntryBytes>)> {
+        loop {
+            let first = self.base().stored_from(from).start;
+            // The base may have moved again.
+            if let Some(entries) = unless_pruned(self.entries(first, max))? {
+                return Ok((first, entries));
+            }
+        }
     }
 
     /// Like [`Self::entries`], but does not block the calling thread.

@@ -10,6 +10,7 @@ mod cosigners;
 mod directory;
 pub(crate) mod edge;
 mod marked;
+mod prune;
 mod repair;
 mod sequencer;
 mod stamps;
@@ -272,7 +273,7 @@ impl TransparencyLog {
         index: u64,
     ) -> Result<LogProof, LogError> {
         let stored = TreeHead { size: tree.size, root: Digest(tree.root.0) };
-        self.repairing(|| prove(&self.dir, stored, prefix, index))
+        self.repairing(index, || prove(&self.dir, stored, prefix, index))
     }
 
     /// Signs the first `size` leaves of `tree` as a checkpoint of an earlier or the same log. That
@@ -319,14 +320,17 @@ impl TransparencyLog {
         Ok(default)
     }
 
-    fn root_at(&self, tree: &SignedTree, size: u64) -> Result<Digest, LogError> {
+    /// Returns the root of the first `size` leaves of `tree`. Blocks on the disk.
+    pub(crate) fn root_at(&self, tree: &SignedTree, size: u64) -> Result<Digest, LogError> {
         let reader = TileHashReader::new(tree.size, tree.root, &self.dir);
-        self.repairing(|| Ok(digests(tlog::tree_hash(size, &reader).map(|root| vec![root]))?[0]))
+        self.repairing(size, || {
+            Ok(digests(tlog::tree_hash(size, &reader).map(|root| vec![root]))?[0])
+        })
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
     pub(crate) fn growth(&self, tree: &SignedTree, old: u64) -> Result<Growth, LogError> {
-        let path = self.repairing(|| consistency(&self.dir, tree, old))?;
+        let path = self.repairing(old, || consistency(&self.dir, tree, old))?;
         let checkpoint = SignedCheckpoint::parse(&tree.note)?;
         Ok(Growth { old, path, checkpoint })
     }
@@ -485,6 +489,14 @@ pub enum LogError {
         before: u64,
         /// A description of the mismatch.
         error: String,
+    },
+    /// The tiles that a proof needs are older than `retention.log-age`.
+    #[error(
+        "transparency log: the hashes of the first {start} entries are pruned (retention.log-age)"
+    )]
+    Pruned {
+        /// The first entry that has its hash.
+        start: u64,
     },
     /// The tiles do not match the tree.
     #[error("transparency log: {error}")]

@@ -22,6 +22,7 @@ use cmtp_journal::Item;
 use tempfile::NamedTempFile;
 
 use crate::config::SUMMARIES;
+use crate::storage::journal::unless_pruned;
 use crate::storage::journal::{Check, EntryBytes, Follower};
 pub(crate) use crate::storage::summaries::archived::{ArchivedSummaries, archived_entries};
 pub(crate) use crate::storage::summaries::filters::{Probed, Refreshed};
@@ -47,6 +48,12 @@ impl Summaries {
 
     /// Returns the last rows of `range`, which must not be empty.
     pub(crate) fn last_of(&self, range: Range<u64>) -> io::Result<Block> {
+        let base = self.journal.base();
+        if range.end <= base.index {
+            let run = base.stored_before(range.end).unwrap_or_default();
+            let first = run.start.max(run.end.saturating_sub(READ_MAX)).max(range.start);
+            return self.read(first..range.end, &mut None, |_, _| {});
+        }
         let stored = self.stored_range(range.end - 1);
         // The next range then ends where a file does.
         let first = range.start.max(self.range_of(range.end - 1).start);
@@ -62,6 +69,11 @@ impl Summaries {
 
     /// Returns the first rows of `range`, which must not be empty.
     pub(crate) fn first_of(&self, range: Range<u64>) -> io::Result<Block> {
+        let base = self.journal.base();
+        if range.start < base.index {
+            let end = range.end.min(base.index).min(base.stored_from(range.start).start + READ_MAX);
+            return self.read(range.start..end, &mut None, |_, _| {});
+        }
         let stored = self.stored_range(range.start);
         let end = range.end.min(stored.as_ref().map_or(u64::MAX, |it| it.end));
         match stored {
@@ -70,11 +82,13 @@ impl Summaries {
         }
     }
 
-    /// Returns the range of the file for the entry `index`, once all of its entries are durable.
+    /// Returns the range of the file for the entry `index`, once all of its entries are durable. Kept commits
+    /// have no file.
     pub(crate) fn stored_range(&self, index: u64) -> Option<Range<u64>> {
         // The log may end, and another begin, between the two reads.
         let durable = self.journal.durable();
-        Some(self.range_of(index)).filter(|range| range.end <= durable)
+        Some(self.range_of(index))
+            .filter(|it| it.end <= durable && it.start >= self.journal.base().index)
     }
 
     fn range_of(&self, index: u64) -> Range<u64> {
@@ -131,7 +145,11 @@ impl Summaries {
         let mut builder = SummaryBuilder::new(range.start);
         let (mut next, mut zeroed) = (range.start, HashSet::new());
         while next < range.end {
-            let item = self.journal.item(next, check)?;
+            let Some(item) = unless_pruned(self.journal.item(next, check))? else {
+                *key = None;
+                next = self.journal.base().stored_from(next).start;
+                continue;
+            };
             let end = item.entries().end;
             let commit = match item {
                 Item::Commit(commit) => Some(commit),
@@ -177,6 +195,19 @@ impl Summaries {
         file.write_all(bytes)?;
         file.persist(path).map(drop).map_err(|it| it.error)
     }
+}
+
+/// Removes the summaries and filters in the data directory `data` that begin before entry `index`.
+pub(crate) fn remove_before(data: &Path, index: u64) -> io::Result<()> {
+    for file in fs::read_dir(data.join(SUMMARIES)).into_iter().flatten() {
+        let file = file?;
+        let first =
+            file.file_name().to_str().and_then(|it| it.split_once('-')?.0.parse::<u64>().ok());
+        if first.is_some_and(|it| it < index) {
+            fs::remove_file(file.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Entries that are read at once without a file. That takes a few milliseconds.

@@ -191,7 +191,7 @@ impl Writes {
         })
     }
 
-    pub(crate) fn index(&self) -> &Index {
+    pub(crate) const fn index(&self) -> &Arc<Index> {
         &self.index
     }
 

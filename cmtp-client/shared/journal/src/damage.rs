@@ -5,12 +5,13 @@ use std::{fmt, io};
 
 use cmtp_codec::journal::{Broken, Damage};
 
+use crate::base;
 use crate::files::{self, ENTRIES, FileKind, KEYS, RECORDS, WAL};
 
 /// Damage in one file of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedFile {
-    /// The index of the file's first entry.
+    /// The index of the file's first entry, or [`files::id_of`] its kept commits.
     pub first: u64,
     /// The entries that are affected. There may be none, as for a header.
     pub entries: Range<u64>,
@@ -23,6 +24,8 @@ pub struct DamagedFile {
 pub enum Cause {
     /// No file has the entries before this one.
     Missing(FileKind),
+    /// The file `base` is damaged, forged or missing.
+    Base,
     /// A write-ahead log is damaged.
     Wal(Damage),
     /// The header of the records is not this journal's.
@@ -48,7 +51,10 @@ pub enum Cause {
 impl DamagedFile {
     /// Returns the name of the file.
     pub fn name(&self) -> String {
-        files::name(self.first, self.cause.extension())
+        match self.cause {
+            Cause::Base => base::NAME.to_owned(),
+            cause => files::name(self.first, cause.extension()),
+        }
     }
 
     /// Adds this to a `list` that has one element for each file, if the files are read in order.
@@ -69,6 +75,7 @@ impl Cause {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Missing(_) => "entries are missing before the next file",
+            Self::Base => "the base is missing, or does not match its signature",
             Self::Header | Self::Wal(Damage { what: Broken::Header, .. }) => {
                 "a file header does not match this node's journal"
             }
@@ -90,6 +97,7 @@ impl Cause {
     const fn extension(self) -> &'static str {
         match self {
             Self::Missing(kind) => kind.extension(),
+            Self::Base => base::NAME,
             Self::Wal(_) => WAL,
             Self::Header | Self::Record | Self::FewRecords => RECORDS,
             Self::NoEntry | Self::CutEntry | Self::OtherEntries | Self::FewEntries => ENTRIES,

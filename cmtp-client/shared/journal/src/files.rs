@@ -7,9 +7,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::HEADER;
+use cmtp_codec::journal::{HEADER, KeptSegment};
 use cmtp_spec::binding;
 
+use crate::base;
 use crate::reader::ReadError;
 
 /// The form in which a range of entries is stored.
@@ -34,9 +35,27 @@ impl FileKind {
     }
 }
 
-/// Returns the name of the file whose first entry is `first`.
+/// Returns the name of the file whose first entry is `first`. For a segment of kept commits, pass [`id_of`].
 pub fn name(first: u64, extension: &str) -> String {
-    format!("{first:020}.{extension}")
+    match first.checked_sub(KeptSegment::NUMBER_END) {
+        Some(number) => format!("{KEPT}{number}.{extension}"),
+        None => format!("{first:020}.{extension}"),
+    }
+}
+
+/// Returns the value that takes the place of the first entry in the names and the header of `segment`. Its first
+/// entry would not do, because a segment is replaced by one with the same.
+pub const fn id_of(segment: &KeptSegment) -> u64 {
+    KeptSegment::NUMBER_END + segment.number
+}
+
+/// Undoes [`name`], without the extension.
+pub fn id_in(name: &str) -> Option<u64> {
+    let (stem, _) = name.split_once('.')?;
+    match stem.strip_prefix(KEPT) {
+        Some(number) => KeptSegment::NUMBER_END.checked_add(number.parse().ok()?),
+        None => stem.parse().ok(),
+    }
 }
 
 /// Returns the path of the file whose first entry is `first`.
@@ -44,7 +63,7 @@ pub fn path(dir: &Path, first: u64, extension: &str) -> PathBuf {
     dir.join(name(first, extension))
 }
 
-/// Lists the journal's files by the index of their first entry.
+/// Lists the journal's files by the index of their first entry. Those before its base are no part of it.
 ///
 /// # Errors
 /// If the directory can't be read.
@@ -69,10 +88,17 @@ pub fn list(dir: &Path) -> io::Result<BTreeMap<u64, FileKind>> {
     Ok(files)
 }
 
-/// Returns a pattern for the names of those `files` that have the entry `index`, for a message.
-pub fn pattern_of(files: &BTreeMap<u64, FileKind>, index: u64) -> Option<String> {
-    let (&first, &kind) = files.range(..=index).next_back()?;
-    Some(name(first, if kind == FileKind::Wal { WAL } else { "*" }))
+/// Returns a function that finds the files in `dir` with an entry. It returns a pattern for their names, for a message.
+pub fn patterns(dir: &Path) -> impl Fn(u64) -> Option<String> + use<> {
+    let files = list(dir).unwrap_or_default();
+    let base = base::read(dir).unwrap_or_default().base;
+    move |index| {
+        if let Some(kept) = base.segment_from(index) {
+            return (!base.is_pruned(index)).then(|| name(id_of(kept), "*"));
+        }
+        let (&first, &kind) = files.range(..=index).next_back()?;
+        Some(name(first, if kind == FileKind::Wal { WAL } else { "*" }))
+    }
 }
 
 /// Returns the node that the headers name, or `None` if `dir` has no journal.
@@ -100,6 +126,7 @@ pub fn node_of(dir: &Path) -> Result<Option<PublicKey>, ReadError> {
     }
     Ok(match nodes[..] {
         [_, second, third] if second == third => Some(second),
+        [] => base::read(dir)?.base.signed_by.map(|(node, _)| node),
         _ => nodes.first().copied(),
     })
 }
@@ -123,5 +150,7 @@ pub const ENTRIES: &str = "entries";
 pub const RECORDS: &str = "records";
 /// The extension of a segment's keys.
 pub const KEYS: &str = "keys";
+/// The start of the names of the segments of kept commits.
+const KEPT: &str = "kept-";
 /// Position of the node's root key in a header.
 const NODE: Range<usize> = 16..48;

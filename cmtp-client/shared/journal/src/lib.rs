@@ -6,6 +6,7 @@
 //!
 //! Start from [`Reader`], or from [`SegmentReader`] and [`WalFile`] for one file.
 
+pub mod base;
 pub mod catalog;
 mod damage;
 mod directory;

@@ -1,11 +1,15 @@
 //! Reads a whole journal in order, across its segments and write-ahead logs.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
 use std::{fs, io, vec};
 
+use cmtp_codec::journal::{Base, KeptSegment};
 use cmtp_codec::{Entry, PublicKey};
 
 use crate::EntryBytes;
+use crate::base::{self, StoredBase};
 use crate::damage::{Cause, DamagedFile};
 use crate::erased::ErasedEntries;
 use crate::files::{self, ENTRIES, FileKind};
@@ -33,6 +37,11 @@ pub struct Reader {
     /// Whether segments that record no erasure and no expiry are left out.
     pub wants_only_notes: bool,
     period: Option<PeriodStart>,
+    /// `None` until it is needed.
+    base: Option<Arc<Base>>,
+    base_time: Option<SystemTime>,
+    /// Whether the damage of that file is still to be returned.
+    is_base_damaged: bool,
     next: u64,
     /// The next file that is opened starts at this entry or later.
     skipped_to: u64,
@@ -78,6 +87,7 @@ enum Current {
     None,
     Wal(vec::IntoIter<Item>),
     Segment(Box<SegmentReader>),
+    Kept(Box<SegmentReader>),
     Entries(Input),
 }
 
@@ -92,6 +102,9 @@ impl Reader {
             skips_records: false,
             wants_only_notes: false,
             period: None,
+            base: None,
+            base_time: None,
+            is_base_damaged: false,
             next: 0,
             skipped_to: 0,
             time: 0,
@@ -102,6 +115,37 @@ impl Reader {
             is_torn: false,
             flipped_bits: 0,
         }
+    }
+
+    /// Returns the journal's base. Before it, the reader returns only the kept commits.
+    ///
+    /// # Errors
+    /// If its file can't be read.
+    pub fn base(&mut self) -> Result<Arc<Base>, ReadError> {
+        if let Some(base) = &self.base {
+            return Ok(Arc::clone(base));
+        }
+        self.base_time = base::modified(&self.dir);
+        let StoredBase { base, is_damaged } = base::read(&self.dir)?;
+        self.is_base_damaged = is_damaged;
+        Ok(Arc::clone(self.base.insert(Arc::new(base))))
+    }
+
+    /// Reads the base again, after the node could prune the journal. It zeroes the keys in the files that it removes.
+    ///
+    /// # Errors
+    /// If the file can't be read.
+    pub fn renew_base(&mut self) -> Result<Arc<Base>, ReadError> {
+        if self.base_time == base::modified(&self.dir) {
+            return self.base();
+        }
+        let old = self.base.take();
+        let base = self.base()?;
+        if self.next < base.index && old.is_none_or(|old| old.segments != base.segments) {
+            self.current = Current::None;
+            self.is_last = false;
+        }
+        Ok(base)
     }
 
     /// Leaves out most segments that end before `time`. It keeps those with keys, names and erasures.
@@ -120,7 +164,11 @@ impl Reader {
     /// If the directory can't be read.
     pub fn seek(&mut self, index: u64) -> Result<(), ReadError> {
         let files = files::list(&self.dir).map_err(ReadError::at(&self.dir))?;
-        self.next = files.range(..=index).next_back().map_or(0, |(first, _)| *first);
+        let base = self.base()?;
+        self.next = match base.segment_from(index) {
+            Some(kept) => kept.span().start,
+            None => files.range(..=index).next_back().map_or(0, |(it, _)| *it).max(base.index),
+        };
         self.skipped_to = 0;
         self.opened = None;
         self.is_last = false;
@@ -134,7 +182,7 @@ impl Reader {
         self.next
     }
 
-    /// Returns the first entry of the file that is being read.
+    /// Returns the first entry of the file that is being read, or [`files::id_of`] its kept commits.
     pub fn file(&self) -> u64 {
         self.opened.unwrap_or(self.next)
     }
@@ -174,6 +222,17 @@ impl Reader {
             Current::None => return self.open_next_file(),
             Current::Wal(items) => items.next(),
             Current::Segment(segment) => segment.read().map_err(failed)?,
+            Current::Kept(segment) => loop {
+                match segment.read().map_err(failed)? {
+                    // A new segment has commits that were read from the one that it has replaced.
+                    Some(item) if item.entries().start < self.next => {}
+                    Some(item) => {
+                        self.next = item.entries().start;
+                        break Some(item);
+                    }
+                    None => break None,
+                }
+            },
             Current::Entries(file) => {
                 let offset = (self.next - first) * Entry::LENGTH as u64;
                 let bytes = read_up_to(file, offset, ENTRIES_PER_READ * Entry::LENGTH);
@@ -237,6 +296,13 @@ impl Reader {
     }
 
     fn open_next_file(&mut self) -> Result<Step, ReadError> {
+        let base = self.base()?;
+        if std::mem::take(&mut self.is_base_damaged) {
+            return Ok(self.pass(self.gap(0, self.next, Cause::Base)));
+        }
+        if let Some(kept) = base.segment_from(self.next.max(self.skipped_to)) {
+            return self.open_kept(&base, kept);
+        }
         self.skip_segments();
         let mut attempts = 1;
         loop {
@@ -268,6 +334,37 @@ impl Reader {
         }
     }
 
+    fn open_kept(&mut self, base: &Base, kept: &KeptSegment) -> Result<Step, ReadError> {
+        let id = files::id_of(kept);
+        self.opened = Some(id);
+        self.next = base.stored_from(self.next).start;
+        let open = || {
+            let read_ahead = SegmentReader::SEQUENTIAL;
+            let mut segment = SegmentReader::open_kept(&self.dir, kept, &self.keys, read_ahead)?;
+            io::Result::Ok((segment.has_header(&self.node)?, segment))
+        };
+        let (has_header, mut segment) = match open() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(self.pass(self.gap(id, kept.span().end, Cause::FewEntries)));
+            }
+            opened => opened.map_err(ReadError::at(&files::path(&self.dir, id, "*")))?,
+        };
+        self.prepare(&mut segment, base.position(kept.span().start));
+        self.current = Current::Kept(Box::new(segment));
+        match has_header {
+            true => self.read(),
+            false => Ok(self.pass(self.gap(id, self.next, Cause::Header))),
+        }
+    }
+
+    /// Applies the options to a segment that follows `position` stored entries.
+    const fn prepare(&self, segment: &mut SegmentReader, position: u64) {
+        segment.is_verbatim = self.is_verbatim;
+        if matches!(self.keys, KeySource::Exported(_)) {
+            segment.pass_exported_keys(position);
+        }
+    }
+
     /// Lists the directory only if no segment follows, because a listing for each would take quadratic time.
     fn next_file(&self) -> Result<Option<NextFile>, ReadError> {
         if self.is_last {
@@ -296,7 +393,8 @@ impl Reader {
         } else {
             let mut segment =
                 SegmentReader::open(&self.dir, first, &self.keys, SegmentReader::SEQUENTIAL)?;
-            segment.is_verbatim = self.is_verbatim;
+            let position = self.base()?.position(first);
+            self.prepare(&mut segment, position);
             has_header = segment.has_header(&self.node)?;
             Current::Segment(Box::new(segment))
         };

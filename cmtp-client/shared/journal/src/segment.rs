@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use cmtp_codec::journal::{
-    ALIGN, Commit, EncryptionKeys, HEADER, Hidden, PREFIX, Record, body_length, framed, header,
+    ALIGN, Commit, EncryptionKeys, HEADER, Hidden, KeptSegment, PREFIX, Record, body_length,
+    framed, header,
 };
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding::COMMIT_MAGIC;
@@ -30,7 +31,13 @@ pub enum KeySource {
 /// A reader of one segment.
 #[derive(Debug)]
 pub struct SegmentReader {
+    /// The first entry, or [`files::id_of`] `kept`.
     first: u64,
+    kept: Option<KeptSegment>,
+    /// The end of the consecutive entries that are being read, and the number by which their indexes exceed their
+    /// positions in the files.
+    run_end: u64,
+    shift: u64,
     /// The index of the next entry, and the offset of its record.
     next: u64,
     offset: u64,
@@ -73,15 +80,15 @@ impl SegmentReader {
         let records = open(RECORDS)?;
         let keys = match keys {
             KeySource::Segment => Some((open(KEYS)?, 0)),
-            KeySource::Exported(path) => {
-                let before = first.saturating_mul(EncryptionKeys::LENGTH as u64);
-                Some((Input::open(path, read_ahead)?, before.saturating_add(HEADER as u64)))
-            }
+            KeySource::Exported(path) => Some((Input::open(path, read_ahead)?, HEADER as u64)),
             KeySource::None => None,
         };
         let size = records.size()?;
         Ok(Self {
             first,
+            kept: None,
+            run_end: u64::MAX,
+            shift: first,
             next: first,
             offset: HEADER as u64,
             time: 0,
@@ -95,6 +102,27 @@ impl SegmentReader {
         })
     }
 
+    /// Like [`Self::open`], for kept commits.
+    ///
+    /// # Errors
+    /// If a file can't be opened.
+    pub fn open_kept(
+        dir: &Path,
+        kept: &KeptSegment,
+        keys: &KeySource,
+        read_ahead: usize,
+    ) -> io::Result<Self> {
+        let reader = Self::open(dir, files::id_of(kept), keys, read_ahead)?;
+        Ok(Self { kept: Some(kept.clone()), shift: 0, next: 0, ..reader })
+    }
+
+    /// Passes the keys of `count` entries of earlier segments, in a file for the whole journal.
+    pub(crate) const fn pass_exported_keys(&mut self, count: u64) {
+        if let Some((_, start)) = &mut self.keys {
+            *start = start.saturating_add(count.saturating_mul(EncryptionKeys::LENGTH as u64));
+        }
+    }
+
     /// Returns whether the records have the header of `node`'s journal.
     ///
     /// # Errors
@@ -106,7 +134,7 @@ impl SegmentReader {
 
     /// Continues with the commit that starts with the entry `index`, whose record is at `offset`.
     pub fn seek(&mut self, index: u64, offset: u64) {
-        self.next = index.max(self.first);
+        self.next = if self.kept.is_some() { index } else { index.max(self.first) };
         self.offset = offset;
     }
 
@@ -123,16 +151,32 @@ impl SegmentReader {
         if self.is_finished {
             return Ok(None);
         }
-        let record = self.record_at(self.offset)?;
-        let item = match record.filter(|it| self.is_verbatim || it.head.first == self.next) {
-            Some(record) => Some(self.join(record)?),
-            None => self.skip()?,
+        if let Some(kept) = &self.kept {
+            let Some((run, position)) = kept.run_from(self.next) else { return Ok(None) };
+            (self.next, self.run_end, self.shift) = (run.start, run.end, run.start - position);
+        }
+        let item = match self.record_at(self.offset)? {
+            Some(record) if self.is_next(&record) => Some(self.join(record)?),
+            // [PRU-1] The base lists a commit that the file lacks.
+            Some(later) if self.kept.is_some() && later.head.first > self.next => {
+                Some(self.gap_until(later.head.first, Cause::Record)?)
+            }
+            _ => self.skip()?,
         };
         if let Some(item) = &item {
             let Range { start, end } = item.entries();
             self.next = self.next.saturating_add(end - start);
         }
         Ok(item)
+    }
+
+    const fn is_next(&self, record: &Framed) -> bool {
+        match self.kept {
+            Some(_) => {
+                record.head.first == self.next && record.count as u64 <= self.run_end - self.next
+            }
+            None => self.is_verbatim || record.head.first == self.next,
+        }
     }
 
     fn record_at(&mut self, offset: u64) -> io::Result<Option<Framed>> {
@@ -200,26 +244,37 @@ impl SegmentReader {
     fn skip(&mut self) -> io::Result<Option<Item>> {
         let cause = if self.offset < self.size { Cause::Record } else { Cause::FewRecords };
         let stored = self.entries.size()?;
-        let last = self.first.saturating_add(stored / Entry::LENGTH as u64);
         let found = if self.is_verbatim { None } else { self.find_record()? };
         let end = match found {
             Some((index, offset)) => {
                 self.offset = offset;
                 index
             }
+            // Each further run is a gap too.
+            None if self.kept.is_some() => {
+                self.offset = self.size;
+                self.run_end
+            }
             None => {
                 self.is_finished = true;
-                last.max(self.next)
+                self.first.saturating_add(stored / Entry::LENGTH as u64).max(self.next)
             }
         };
-        let read = (self.next - self.first).saturating_mul(Entry::LENGTH as u64);
-        if cause == Cause::FewRecords && stored <= read {
+        let read = (self.next - self.shift).saturating_mul(Entry::LENGTH as u64);
+        if cause == Cause::FewRecords && stored <= read && self.kept.is_none() {
             return Ok(None);
         }
+        self.gap_until(end, cause).map(Some)
+    }
+
+    /// Returns the gap from the next entry to `end`, or to the end of its run.
+    fn gap_until(&mut self, end: u64, cause: Cause) -> io::Result<Item> {
+        let end = end.min(self.run_end);
+        let last = self.shift.saturating_add(self.entries.size()? / Entry::LENGTH as u64);
         let remains =
             if end <= last && !self.is_verbatim { self.entries_until(end)? } else { None };
         let remains = remains.map_or(Remains::Nothing(self.time), Remains::Entries);
-        Ok(Some(Gap::new(self.damage(end, cause), remains).into()))
+        Ok(Gap::new(self.damage(end, cause), remains).into())
     }
 
     /// Returns the first entry and the offset of the next intact record. Ciphertext can't imitate one.
@@ -262,14 +317,14 @@ impl SegmentReader {
     }
 
     fn entries_from_next(&mut self, count: usize) -> io::Result<Vec<u8>> {
-        let offset = (self.next - self.first).saturating_mul(Entry::LENGTH as u64);
+        let offset = (self.next - self.shift).saturating_mul(Entry::LENGTH as u64);
         read_up_to(&mut self.entries, offset, count * Entry::LENGTH)
     }
 
     fn keys_from_next(&mut self, count: usize) -> io::Result<Vec<u8>> {
         let length = count * EncryptionKeys::LENGTH;
         let Some((file, start)) = &mut self.keys else { return Ok(vec![0; length]) };
-        let offset = (self.next - self.first).saturating_mul(EncryptionKeys::LENGTH as u64);
+        let offset = (self.next - self.shift).saturating_mul(EncryptionKeys::LENGTH as u64);
         read_up_to(file, offset.saturating_add(*start), length)
     }
 

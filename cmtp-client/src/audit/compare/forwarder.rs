@@ -10,7 +10,7 @@ use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode, SECOND, Status, Step, limits};
 
 use crate::audit::compare::{
-    Comparison, Fingerprint, Fingerprints, has_flag, layers, request_cores,
+    Comparison, Fingerprint, Fingerprints, PrunedUntil, has_flag, layers, request_cores,
 };
 
 /// A record of each call, with the indexes that the server's entries are looked up in.
@@ -34,6 +34,7 @@ pub(super) struct ForwardedCalls {
     pub(super) newest_receipt: Option<(u32, u64)>,
     /// The time of the last entry.
     pub(super) end: u64,
+    pub(super) pruned: PrunedUntil,
     /// The messages that have not ended, by the index of their first entry.
     open: HashMap<u64, OpenCall>,
 }
@@ -92,7 +93,7 @@ struct OpenCall {
 }
 
 impl ForwardedCalls {
-    pub(super) fn new(forwarder: PublicKey, server: PublicKey) -> Self {
+    pub(super) fn new(forwarder: PublicKey, server: PublicKey, pruned: PrunedUntil) -> Self {
         Self {
             result: Comparison::new(forwarder, server),
             calls: Vec::new(),
@@ -104,6 +105,7 @@ impl ForwardedCalls {
             logs: Vec::new(),
             newest_receipt: None,
             end: 0,
+            pruned,
             open: HashMap::new(),
         }
     }

@@ -10,8 +10,8 @@ use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode, SECOND, limits};
 
 use crate::audit::compare::forwarder::{Call, Claim, ForwardedCalls, SealState, Unsettled};
 use crate::audit::compare::{
-    Comparison, Difference, DifferenceKind, Fingerprint, ServerResult, UnknownWrite, has_flag,
-    layers, opened_log, request_cores,
+    Comparison, Difference, DifferenceKind, Fingerprint, PrunedUntil, ServerResult, UnknownWrite,
+    has_flag, layers, opened_log, request_cores,
 };
 
 /// Reads a server's records in order, and compares them with the forwarder's calls.
@@ -32,6 +32,7 @@ pub(super) struct ServerCheck {
     entries: u64,
     /// The time of the last entry.
     end: u64,
+    pruned: PrunedUntil,
 }
 
 /// The request of a served message.
@@ -82,7 +83,7 @@ impl Served {
 }
 
 impl ServerCheck {
-    pub(super) fn new(sent: ForwardedCalls) -> Self {
+    pub(super) fn new(sent: ForwardedCalls, pruned: PrunedUntil) -> Self {
         Self {
             is_forgotten: sent.unknown.values().map(|it| (it.message_id, false)).collect(),
             sent,
@@ -93,6 +94,7 @@ impl ServerCheck {
             restored: None,
             entries: 0,
             end: 0,
+            pruned,
         }
     }
 
@@ -193,6 +195,10 @@ impl ServerCheck {
                 let is_done = result == ServerResult::Done;
                 return (is_denied && is_done && is_due).then_some(DifferenceKind::EffectDenied);
             }
+            if message.served.forward.time < self.sent.pruned.time {
+                self.sent.result.erased += 1;
+                return None;
+            }
             self.sent.result.pending += u64::from(!is_due);
             return is_due.then_some(DifferenceKind::ForwarderLacks);
         };
@@ -240,6 +246,7 @@ impl ServerCheck {
             let result = &mut self.sent.result;
             match (call.seal, unknown) {
                 (SealState::Contradicted, _) => {}
+                _ if is_lacking && call.server_index < self.pruned.index => result.erased += 1,
                 _ if is_lacking => result.find(Difference {
                     kind: DifferenceKind::ServerLacks,
                     forwarder_index: Some(call.index),
@@ -268,6 +275,7 @@ impl ServerCheck {
         let settled = self.results.get(&position);
         let skew = limits::CLOCK_SKEW_MAX * SECOND;
         let may_be_lost = self.restored.is_some_and(|at| at.saturating_add(skew) >= write.sent)
+            || write.sent < self.pruned.time
             || self.is_forgotten.get(&write.message_id) == Some(&true);
         let result = match settled {
             Some(settled) => settled.result,

@@ -19,6 +19,8 @@ pub struct SummaryCheck {
     /// The first entry and the end of each summary that has not begun.
     waiting: BTreeSet<(u64, u64)>,
     open: Vec<OpenSummary>,
+    /// The index after the last entry.
+    next: u64,
     wrong: Result<Vec<String>, ArchiveError>,
 }
 
@@ -45,6 +47,7 @@ impl SummaryCheck {
             waiting: ranges.map(|it| (it.start, it.end)).collect(),
             store: Store::Directory(directory),
             open: Vec::new(),
+            next: 0,
             wrong: Ok(Vec::new()),
         }
     }
@@ -62,7 +65,13 @@ impl SummaryCheck {
             Ok(Vec::new())
         };
         let wrong = list();
-        Self { store: Store::Archive(Box::new(archive.clone())), waiting, open: Vec::new(), wrong }
+        Self {
+            store: Store::Archive(Box::new(archive.clone())),
+            waiting,
+            open: Vec::new(),
+            next: 0,
+            wrong,
+        }
     }
 
     /// Returns whether there are summaries of another release, which only that release can check.
@@ -87,6 +96,10 @@ impl SummaryCheck {
     pub fn push(&mut self, commit: &Commit) {
         for (index, record) in (commit.first..).zip(&commit.pieces) {
             let Ok(wrong) = &mut self.wrong else { return };
+            // The audit has passed pruned entries of these.
+            if std::mem::replace(&mut self.next, index + 1) < index {
+                self.open.clear();
+            }
             while let Some(&(first, end)) = self.waiting.first().filter(|it| it.0 <= index) {
                 self.waiting.pop_first();
                 if self.open.len() == OVERLAPPING_MAX {

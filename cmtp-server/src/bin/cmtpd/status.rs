@@ -3,6 +3,7 @@
 mod samples;
 mod screen;
 mod snapshot;
+mod usage;
 
 use std::path::Path;
 use std::process::ExitCode;

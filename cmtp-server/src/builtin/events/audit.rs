@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Entry;
+use cmtp_spec::Status;
 use cmtp_spec::{EntryType, Opcode, limits};
 use data_encoding::BASE64;
 use futures::future::BoxFuture;
@@ -34,6 +35,7 @@ impl Audit {
             let detail = format!("entry {from} not found; the next entry is {durable}");
             return Err(Refusal::not_found(detail));
         }
+        check_complete(&self.0, from)?;
         let tail = AuditTail {
             follower: self.0.clone(),
             next: from,
@@ -78,6 +80,9 @@ impl AuditTail {
                 return Some((Err(unreadable(&error)), self));
             }
         }
+        if let Err(gone) = check_complete(&self.follower, self.next) {
+            return Some((Err(gone), self));
+        }
         match read(&self.follower, self.next, self.due).await {
             Ok(entries) => {
                 let text = text(self.next, &entries);
@@ -109,6 +114,17 @@ impl AuditTail {
         }
         Some(Ok(()))
     }
+}
+
+/// [PRU-6] Fails unless the journal has every entry from `from` on.
+fn check_complete(follower: &Follower, from: u64) -> Result<(), Refusal> {
+    let first = follower.base().index;
+    if from >= first {
+        return Ok(());
+    }
+    let detail =
+        format!("entry {from} is before the pruned journal's base; the first entry is {first}");
+    Err(Refusal::new(Status::ERASED, detail))
 }
 
 /// Reads at least one entry from the start of `from..end`.

@@ -69,7 +69,10 @@ impl Feeds {
         let (from, durable) = (StartPoint::read(call.origin, FROM)?, journal.durable());
         let next = from.map(|from| from.number(0..durable, |entry| time_of(journal, entry)));
         let next = next.transpose()?.unwrap_or(durable);
-        let times = |entry| Ok(Some(Times { published: time_of(journal, entry)?, erased: None }));
+        let times = |entry| match journal.base().is_pruned(entry) {
+            true => Ok(None),
+            false => Ok(Some(Times { published: time_of(journal, entry)?, erased: None })),
+        };
         let history = EventHistory { journal, last: durable.saturating_sub(1), times: &times };
         let start = history.start(call.origin, next)?;
         let wants_erasures = match text(call.origin, NOTIFY)? {

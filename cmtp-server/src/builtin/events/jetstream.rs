@@ -181,7 +181,7 @@ impl AuditStream {
         if next > durable {
             return Err(Halt::Ahead { next, durable });
         }
-        if self.read(first, count).await? != payload {
+        if first >= self.follower.base().index && self.read(first, count).await? != payload {
             return Err(foreign);
         }
         Ok(StreamEnd { sequence, next })
@@ -197,9 +197,19 @@ impl AuditStream {
 
     /// Publishes the next message after `end`, and returns the new end.
     async fn publish(&self, context: &Context, end: StreamEnd) -> Result<StreamEnd, Halt> {
+        // [PRU-6] The header shows a reader the gap.
+        let first = end.next.max(self.follower.base().index);
+        if first > end.next {
+            tracing::warn!(
+                "stream {} lacks the pruned entries {} to {}",
+                self.name,
+                end.next,
+                first - 1
+            );
+        }
         // [AUS-1] Publish only durable entries.
-        let entries = self.read(end.next, MESSAGE_ENTRIES).await?;
-        let (first, count) = (end.next, entries.len() as u64);
+        let entries = self.read(first, MESSAGE_ENTRIES).await?;
+        let count = entries.len() as u64;
         // [AUS-2] Every publish carries the four headers.
         let message = PublishMessage::build()
             .header(binding::AUDIT_INDEX_HEADER, first.to_string())

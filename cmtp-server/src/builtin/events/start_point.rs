@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cmtp_codec::{Entry, Layer};
+use cmtp_codec::Layer;
 use jiff::Timestamp;
 
 use crate::refusal::Refusal;
@@ -58,10 +58,9 @@ impl StartPoint {
     }
 }
 
-/// Returns the time at which an entry was journaled.
+/// Returns the time at which an entry was journaled. For a pruned one, that is a later time.
 pub(crate) fn time_of(journal: &Follower, entry: u64) -> Result<u64, Refusal> {
-    let found = journal.entries(entry, 1).map_err(|error| unreadable(&error))?;
-    Ok(found.first().and_then(Entry::from_bytes).map_or(u64::MAX, |it| it.time))
+    Ok(journal.stated_time(entry).map_err(|error| unreadable(&error))?.unwrap_or(u64::MAX))
 }
 
 /// Origin field that sets the start point.

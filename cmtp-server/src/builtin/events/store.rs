@@ -119,6 +119,10 @@ impl EventStore {
             return Ok(None);
         };
         let note = self.journal.piece(note).map_err(|error| unreadable(&error))?;
+        let first = Erasure::read(&note).and_then(|it| it.pieces.first().copied());
+        if first.is_some_and(|it| self.journal.base().is_pruned(it)) {
+            return Ok(None);
+        }
         Ok(Some(Times {
             published: published_at(&self.journal, &note)?,
             erased: Some(note.entry.time),

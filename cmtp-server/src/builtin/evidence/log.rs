@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cmtp_codec::stamp::{Stamp, StampSubject};
 use cmtp_codec::{Digest, Entry};
+use cmtp_spec::Status;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,6 +18,7 @@ use crate::service::fields::check_plain;
 use crate::service::plan::{Handling, Plan, Planner, Request};
 use crate::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 use crate::storage::log::{LogError, TransparencyLog};
 
 /// The service that returns one checkpoint or proof per call.
@@ -122,6 +124,9 @@ impl LogService {
 
     /// [EXP-1] Checks that entry `index` is `entry`, and that a checkpoint covers it.
     pub(crate) async fn check_logged(&self, index: u64, entry: &Entry) -> Result<(), Refusal> {
+        if self.is_pruned(index)? && self.prove(move |log| log.leaf(index)).await? == entry.leaf() {
+            return Ok(());
+        }
         let own = self.entry(index).await?.filter(|_| index < self.log.checkpoint().size);
         if own.as_ref() == Some(entry) {
             return Ok(());
@@ -157,16 +162,29 @@ impl LogService {
         .await
     }
 
+    /// [PRU-8] Returns whether the log has only the hash of entry `index`. Fails if it has nothing of it.
+    fn is_pruned(&self, index: u64) -> Result<bool, Refusal> {
+        let base = self.journal.base();
+        if index < base.log_start {
+            return Err(Refusal::new(
+                Status::ERASED,
+                LogError::Pruned { start: base.log_start }.to_string(),
+            ));
+        }
+        Ok(base.is_pruned(index))
+    }
+
     async fn entry(&self, index: u64) -> Result<Option<Entry>, Refusal> {
         let journal = self.journal.clone();
-        Ok(blocking(move || Ok(journal.entries(index, 1)?))
+        Ok(blocking(move || Ok(unless_pruned(journal.entries(index, 1))?.unwrap_or_default()))
             .await?
             .first()
             .and_then(Entry::from_bytes))
     }
 
     async fn check_seal(&self, index: u64, seal: Digest) -> Result<(), Refusal> {
-        if self.entry(index).await?.is_some_and(|entry| entry.seal == seal) {
+        // The caller can tell by the proof whether that hash is of its entry.
+        if self.is_pruned(index)? || self.entry(index).await?.is_some_and(|it| it.seal == seal) {
             return Ok(());
         }
         Err(Refusal::not_found(format!(
@@ -247,7 +265,10 @@ async fn blocking<T: Send + 'static>(
         tracing::warn!(error = detail, "cannot read the transparency log");
         Refusal::internal("cannot read the log")
     };
-    done.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+    done.map_err(|error| failed(error.to_string()))?.map_err(|error| match error {
+        LogError::Pruned { .. } => Refusal::new(Status::ERASED, error.to_string()),
+        _ => failed(error.to_string()),
+    })
 }
 
 /// Parses the seal F, its optional entry index, and the optional size of a marked tree.

@@ -4,6 +4,9 @@
 //! Only the segments that are done are stored, in the journal's catalog. If a crash interrupts a sweep, the next
 //! sweep finds the remaining work.
 
+mod kept;
+mod prune;
+mod pruner;
 mod space;
 mod sweep;
 
@@ -19,6 +22,8 @@ use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::builtin::evidence::destroy::{blocking, destroy_keys};
+pub(crate) use crate::builtin::evidence::retention::prune::{KEPT_BYTES, Storage};
+pub(crate) use crate::builtin::evidence::retention::pruner::{PruneRules, keep_pruned};
 pub(crate) use crate::builtin::evidence::retention::space::{ciphertext_size, is_worth_compacting};
 use crate::builtin::evidence::retention::sweep::{Due, Sweep};
 use crate::builtin::state::{Rows, State};
@@ -69,7 +74,7 @@ impl Retention {
     ///
     /// `warn` is given a warning while retention is delayed, and `None` otherwise.
     pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
-        let (mut last, mut steady) = (None, self.start_clock(rules().clock_wait).await);
+        let (mut last, mut steady) = (None, start_clock(&self.journal, rules().clock_wait).await);
         let mut failure = None;
         loop {
             let (Rules { settings, clock_wait }, reading) = (rules(), read_clocks());
@@ -107,23 +112,13 @@ impl Retention {
         }
     }
 
-    /// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier
-    /// starts under a wrong clock.
-    async fn start_clock(&self, wait: Duration) -> SteadyClock {
-        let now = read_clocks();
-        let before = now.wall.saturating_sub(micros(wait));
-        let entry =
-            self.run_blocking(move |journal| Ok(journal.follow().last_until(before)?)).await;
-        // If the journal can't be read, nothing expires until `wait` has passed.
-        SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
-    }
-
     /// Returns a warning if damage has kept some messages from expiring.
     async fn sweep(
         &mut self,
         settings: RetentionSettings,
         now: u64,
     ) -> Result<Option<String>, RetentionError> {
+        let _upkeep = self.journal.lock_upkeep().await;
         let mut sweep = Sweep::new(self.state.clone(), settings, now);
         let until = sweep.until();
         let files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
@@ -206,6 +201,17 @@ impl Retention {
     ) -> Result<T, RetentionError> {
         blocking(&self.journal, work).await?
     }
+}
+
+/// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier
+/// starts under a wrong clock.
+async fn start_clock(journal: &Arc<Journal>, wait: Duration) -> SteadyClock {
+    let now = read_clocks();
+    let before = now.wall.saturating_sub(micros(wait));
+    let entry =
+        blocking(journal, move |journal| journal.follow().last_until(before)).await.flatten();
+    // If the journal can't be read, nothing expires until `wait` has passed.
+    SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
 }
 
 /// Warns once a sweep has run for an hour, whatever delays it.

@@ -19,7 +19,7 @@ impl NameWrites {
     /// Collects them in one pass over the journal.
     pub(crate) fn read(journal: &Journal) -> io::Result<Self> {
         let (mut entries, mut writes) = (Vec::new(), Self::default());
-        journal.each_entry(0, |at, entry| {
+        journal.each_entry(0..u64::MAX, |at, entry| {
             entries.extend((entry.opcode == Opcode::RW).then_some(at))
         })?;
         journal.each_piece(&entries, |at, piece| {

@@ -9,12 +9,14 @@ use cmtp_client::audit::{Audit, AuditError, AuditOptions, Journal, Next};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::{Certificate, NodeState};
 use cmtp_codec::journal::{Commit, Degree, Record};
-use cmtp_codec::log::{Checkpoint, Levels, SignedCheckpoint, parse_log_origin};
+use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 use cmtp_codec::{KeyList, Mark, PublicKey, Verified};
+use cmtp_journal::base;
 use cmtp_spec::EntryType;
 
 use crate::clock;
 use crate::cluster::restore::erasure_notes::ErasureNotes;
+use crate::cluster::restore::pruned;
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::JOURNAL;
 use crate::node::repeat::Removals;
@@ -117,6 +119,8 @@ pub(super) fn extend(
         UploadError::KeysMoved { place, object } => RestoreError::KeysElsewhere { place, object },
         error => RestoreError::ArchiveSettings(Box::new(error)),
     })?;
+    // The node uploads a base only after the entries that it depends on.
+    let base = pruned::base_after(size, archive)?;
     let checkpoint = archive.checkpoint().map_err(AuditError::from)?.map(|it| it.checkpoint);
     let checkpoint = checkpoint
         .ok_or_else(|| unusable(archive, "it has no checkpoint of this node; check archive.url"))?;
@@ -127,8 +131,12 @@ pub(super) fn extend(
         return Err(unusable(archive, "the node has not signed its checkpoint"));
     }
     let (directory, node) = (staging.join(JOURNAL), archive.did);
-    finish_logs(&directory, &node, u64::MAX).map_err(at(&directory))?;
-    let mut source = Journal::of_archive(archive.clone(), size);
+    let (next, size) = base.as_ref().map_or((size, size), |it| (it.index, 0));
+    match base {
+        Some(base) => pruned::replace_journal(staging, archive, base, log.unwrap_or(0), keys)?,
+        None => finish_logs(&directory, &node, u64::MAX).map_err(at(&directory))?,
+    }
+    let mut source = Journal::of_archive(archive.clone(), next);
     let (mut commits, mut bytes) = (Vec::new(), 0);
     loop {
         match source.read()? {
@@ -192,22 +200,25 @@ fn verify(
     let mut options = AuditOptions::default();
     options.pin = Some(archive.did);
     let mut audit = Audit::open(staging, &options)?;
-    let (mut levels, mut lists, mut is_continued) = (Levels::default(), Vec::new(), false);
+    let mut levels = base::read(&staging.join(JOURNAL)).map_err(AuditError::from)?.base.edge;
+    let (mut lists, mut is_continued) = (Vec::new(), false);
     let mut unlogged = BTreeMap::new();
     let mut notes = LastNotes::default();
     let mut erasure_notes = ErasureNotes::default();
     let mut take = |commit: &Commit| {
-        for record in &commit.pieces {
-            if levels.size() >= checkpoint.size && !record.hidden.keys.has_content() {
-                unlogged.insert(levels.size(), record.entry.seal);
+        for (index, record) in (commit.first..).zip(&commit.pieces) {
+            if index >= checkpoint.size && !record.hidden.keys.has_content() {
+                unlogged.insert(index, record.entry.seal);
             }
             notes.add(record);
-            if levels.size() >= size {
-                erasure_notes.add(levels.size(), record);
+            if index >= size {
+                erasure_notes.add(index, record);
             }
-            levels.push(record.entry.leaf(), |_, _| {});
+            if index == levels.size() {
+                levels.push(record.entry.leaf(), |_, _| {});
+            }
             is_continued |= checkpoint.size == levels.size() && checkpoint.root == levels.root();
-            if record.entry.entry_type == EntryType::KEYS && levels.size() > size {
+            if record.entry.entry_type == EntryType::KEYS && index >= size {
                 let list = record.hidden.content(&record.entry.seal);
                 let list = list.and_then(|it| KeyList::from_bytes(it).ok()?.verify().ok());
                 lists.extend(list.filter(|it| it.root == archive.did).map(|it| it.into_inner()));

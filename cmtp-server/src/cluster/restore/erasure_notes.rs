@@ -30,6 +30,7 @@ impl ErasureNotes {
     /// Returns the index of a note that names anything but its own message, in the journal in `directory`.
     pub(super) fn find_changed(mut self, directory: &Path) -> Result<Option<u64>, AuditError> {
         let mut journal = Journal::open(directory, RecordKeys::Nowhere)?;
+        self.0.retain(|index, _| !journal.base().is_pruned(*index));
         while !self.0.is_empty() {
             let commit = match journal.read()? {
                 Next::Commit(commit) => commit,

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::gateway::console::missing::{Absence, MissingNode};
 use crate::gateway::console::source::unreadable;
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 
 /// The place at which a list or a stream continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +49,9 @@ impl Cursor {
     /// Returns the place after so many `entries`. Blocks.
     pub(super) fn at(journal: &Follower, entries: u64) -> Result<Self, Problem> {
         let last = match entries.checked_sub(1) {
-            Some(last) => journal.entries(last, 1).map_err(unreadable)?.pop(),
+            Some(last) => unless_pruned(journal.entries(last, 1))
+                .map_err(unreadable)?
+                .and_then(|mut it| it.pop()),
             None => None,
         };
         let seal = last

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cmtp_client::door::Problem;
-use cmtp_codec::Entry;
 
 use crate::gateway::console::cursor::{Cursor, Place};
 use crate::gateway::console::fleet::Fleet;
@@ -123,8 +122,7 @@ impl Search {
         if self.fleet.is_some() {
             return Ok(Some((Cursor::before(self.end, &self.missing), Some(self.end.time))));
         }
-        let entries = self.journal.entries(scan.position(), 1).map_err(unreadable)?;
-        let time = entries.first().and_then(Entry::from_bytes).map(|it| it.time);
+        let time = self.journal.stated_time(scan.position()).map_err(unreadable)?;
         Ok(Some((Cursor::at(&self.journal, scan.position())?, time)))
     }
 

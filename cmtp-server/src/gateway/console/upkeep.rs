@@ -79,6 +79,7 @@ impl Upkeep {
         let losses = summaries.journal.filter_keys().losses();
         let new = Pass { next: 0, idle_work: Duration::ZERO, ended: None, losses };
         let pass = self.pass.get_or_insert(new);
+        pass.next = pass.next.max(summaries.journal.base().index);
         if let Some(range) = summaries.stored_range(pass.next) {
             pass.next = range.end;
             let first = range.start;

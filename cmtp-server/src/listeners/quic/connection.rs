@@ -28,6 +28,7 @@ use crate::node_keys::NodeKeys;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 use crate::pipeline::stops::Stops;
+use crate::storage::log::LogError;
 
 /// Serves a connection until it closes. `certified` are the keys that its handshake began with.
 pub(crate) async fn serve(
@@ -254,7 +255,12 @@ async fn checkpoint(
     let tree = log.beyond(0).await?;
     log.report_seen_size(known);
     let before = known.min(tree.size);
-    let growth = tokio::task::spawn_blocking(move || log.growth(&tree, before)).await.ok()?;
+    let prove = move || match log.growth(&tree, before) {
+        // [PRU-8] The client then knows why it gets no proof.
+        Err(LogError::Pruned { .. }) => log.growth(&tree, 0),
+        growth => growth,
+    };
+    let growth = tokio::task::spawn_blocking(prove).await.ok()?;
     growth.inspect_err(|error| tracing::warn!(%error, "cannot send the log's checkpoint")).ok()
 }
 

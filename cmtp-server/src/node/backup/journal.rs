@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use cmtp_codec::journal::{Degree, Scanned};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_journal::WalFile;
+use cmtp_journal::base::{self, StoredBase};
 use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS, WAL, name};
 
 use crate::node::backup::files::copy_file;
@@ -29,11 +30,14 @@ pub(super) struct JournalCopy<'a> {
 
 impl JournalCopy<'_> {
     /// Copies all files in order, and returns the number of entries.
-    pub(super) fn all(&mut self) -> Result<u64, BackupError> {
-        let (mut next, mut last) = (0, None);
+    pub(super) fn all(&mut self, stored: &StoredBase) -> Result<u64, BackupError> {
+        self.kept(stored)?;
+        let (mut next, mut last) = (stored.base.index, None);
         loop {
             let first = match (self.file_from(next, last)?, last) {
                 (None, Some(_)) => return Ok(next),
+                // A restored journal may end at its base.
+                (None, None) if next > 0 => return Ok(next),
                 (Some(first), _) if first == next => first,
                 // The node appended to the last write-ahead log after it was read, then started
                 // another.
@@ -50,6 +54,26 @@ impl JournalCopy<'_> {
             }
             (next, last) = (through, Some(first));
         }
+    }
+
+    /// Copies the base and its segments.
+    fn kept(&mut self, StoredBase { base, is_damaged }: &StoredBase) -> Result<(), BackupError> {
+        if base.index == 0 {
+            return Ok(());
+        }
+        let intact =
+            if *is_damaged { base::copy_path(&self.from) } else { self.from.join(base::NAME) };
+        copy_file(&intact, &self.to.join(base::NAME))?;
+        copy_file(&intact, &base::copy_path(&self.to))?;
+        for segment in &base.segments {
+            let entries = self.segment(files::id_of(segment))?;
+            let mut entries = entries.iter().copied();
+            for run in segment.runs() {
+                let count = (run.end - run.start) as usize;
+                self.take(run.start, &Vec::from_iter(entries.by_ref().take(count)))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the first entry of the next file that starts at `next` or later, other than `last`.
@@ -77,6 +101,13 @@ impl JournalCopy<'_> {
     }
 
     fn moved(&mut self, first: u64) -> Result<u64, BackupError> {
+        let entries = self.segment(first)?;
+        self.take(first, &entries)?;
+        Ok(first + entries.len() as u64)
+    }
+
+    /// Copies the files of a segment, and returns its entries.
+    fn segment(&self, first: u64) -> Result<Vec<EntryBytes>, BackupError> {
         for extension in [RECORDS, KEYS, ENTRIES] {
             let to = self.to.join(name(first, extension));
             copy_file(&self.path(first, extension), &to)?;
@@ -86,9 +117,7 @@ impl JournalCopy<'_> {
         let _none = fs::remove_file(self.to.join(name(first, WAL)));
         let path = self.to.join(name(first, ENTRIES));
         let entries = fs::read(&path).map_err(at(&path))?;
-        let (entries, _) = entries.as_chunks::<{ Entry::LENGTH }>();
-        self.take(first, entries)?;
-        Ok(first + entries.len() as u64)
+        Ok(entries.as_chunks().0.to_vec())
     }
 
     fn take(&mut self, first: u64, entries: &[EntryBytes]) -> Result<(), BackupError> {

@@ -3,12 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cmtp_codec::journal::Base;
 use cmtp_codec::{Digest, Mark};
 
 use crate::config::LOG;
+use crate::node::backup::files::{copy_file, ignore_missing};
 use crate::node::backup::{BackupError, at};
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::EntryBytes;
+use crate::storage::log::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::{CHECKPOINT, LogError, SignedTree, read};
 
@@ -28,11 +31,12 @@ impl LogCopy {
         to: &Path,
         keys: &NodeKeys,
         number: Option<u32>,
+        base: &Base,
     ) -> Result<Self, BackupError> {
         let Some(number) = number else {
             return Ok(Self {
                 dir: PathBuf::new(),
-                edge: Edge::default(),
+                edge: Edge::at(base),
                 beyond: None,
                 signed: None,
             });
@@ -41,7 +45,14 @@ impl LogCopy {
         let path = data.join(&relative).join(CHECKPOINT);
         let note = fs::read_to_string(&path).map_err(at(&path))?;
         let signed = Some(read(&note, &keys.log_key(number)?)?);
-        Ok(Self { dir: to.join(relative), edge: Edge::default(), beyond: None, signed })
+        // The entries of these tiles are gone.
+        let from = data.join(&relative);
+        for name in LogDir::new(&from).older_tiles(base).map_err(at(&from))? {
+            let path = to.join(&relative).join(&name);
+            fs::create_dir_all(path.parent().unwrap_or(to)).map_err(at(&path))?;
+            copy_file(&from.join(name), &path).or_else(ignore_missing)?;
+        }
+        Ok(Self { dir: to.join(relative), edge: Edge::at(base), beyond: None, signed })
     }
 
     /// Appends entries that start at index `first`, skipping those that the tree already has.

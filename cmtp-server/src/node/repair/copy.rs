@@ -7,6 +7,7 @@ use std::path::Path;
 use cmtp_client::archive::{BucketUrl, NodeArchive};
 use cmtp_client::audit::{AuditError, Journal, Next};
 use cmtp_codec::PublicKey;
+use cmtp_codec::journal::Base;
 use cmtp_codec::journal::Commit;
 use cmtp_journal::{Item, KeySource, Reader, files};
 
@@ -36,8 +37,13 @@ impl JournalCopy {
         Ok(Self::Directory(Box::new(Reader::new(&dir, node, KeySource::Segment))))
     }
 
-    /// Returns the commits that start within `entries`, by their first entry. Damaged ones are left out.
-    pub(super) fn commits(&self, entries: Range<u64>) -> Result<BTreeMap<u64, Commit>, AuditError> {
+    /// Returns the commits that start within `entries`, by their first entry. Damaged ones are left out,
+    /// and so are those that `base` has pruned.
+    pub(super) fn commits(
+        &self,
+        entries: Range<u64>,
+        base: &Base,
+    ) -> Result<BTreeMap<u64, Commit>, AuditError> {
         let mut commits = Vec::new();
         match self {
             Self::Directory(reader) => {
@@ -45,7 +51,11 @@ impl JournalCopy {
                 reader.seek(entries.start)?;
                 while reader.next_index() < entries.end {
                     match reader.next_item()? {
-                        Some(Item::Commit(it)) if it.first >= entries.start => commits.push(it),
+                        Some(Item::Commit(it))
+                            if it.first >= entries.start && !base.is_pruned(it.first) =>
+                        {
+                            commits.push(it)
+                        }
                         Some(_) => {}
                         None => break,
                     }
@@ -55,8 +65,8 @@ impl JournalCopy {
                 let mut journal = Journal::of_archive(NodeArchive::clone(archive), entries.start);
                 while journal.next_index() < entries.end {
                     match journal.read()? {
-                        Next::Commit(commit) => commits.push(*commit),
-                        Next::FileEnd => {}
+                        Next::Commit(it) if !base.is_pruned(it.first) => commits.push(*it),
+                        Next::Commit(_) | Next::FileEnd => {}
                         _ => break,
                     }
                 }

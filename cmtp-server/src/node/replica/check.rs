@@ -62,6 +62,10 @@ impl Replica {
 
     /// Computes the Merkle root of the first `entries` entries, in hexadecimal. Blocks on the disk.
     pub(super) fn compute_root(&self, entries: u64) -> io::Result<String> {
+        if entries < self.journal().base().edge.size() {
+            let root = self.log().and_then(|log| log.root_at(&log.checkpoint(), entries));
+            return Ok(root.map_err(io::Error::other)?.to_string());
+        }
         let edge = Edge::from_journal(&self.journal().follow(), entries, |_| Ok(()))?;
         if edge.size() < entries {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -152,11 +152,14 @@ impl Replica {
             let cause = "a backup, an audit or a sweep is using the journal";
             let busy = || io::Error::new(io::ErrorKind::WouldBlock, cause);
             let _locked = self.journal().lock_records()?.ok_or_else(busy)?;
-            let pieces: BTreeSet<u64> = expiry.pieces.into_iter().flatten().collect();
+            let base = self.journal().base();
+            let stored = expiry.pieces.iter().flat_map(|it| base.stored(*it.start()..it.end() + 1));
+            let pieces: BTreeSet<u64> = stored.flatten().collect();
             self.destroy(pieces.clone(), Degree::Forget)?;
             let files: BTreeSet<u64> =
                 pieces.iter().filter_map(|at| self.journal().segment_of(*at)).collect();
-            files.into_iter().try_for_each(|first| self.compact(first))?;
+            // Pruning rewrites the kept commits.
+            files.range(base.index..).copied().try_for_each(|first| self.compact(first))?;
         }
         Ok(())
     }

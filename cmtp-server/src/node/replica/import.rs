@@ -44,16 +44,21 @@ impl Replica {
                         commit.first
                     )));
                 }
-                if has_erased(&commit)
-                    && commit.first >= appender.next()
-                    && !is_importing(&self.data)
-                {
-                    write_whole(&flag(&self.data, IMPORTING), &[], Existing::Replace)?;
+                if has_erased(&commit) && commit.first >= appender.next() {
+                    self.begin_import()?;
                 }
                 self.append(appender, commit)?;
             }
             Ok(())
         })
+    }
+
+    /// Records that the journal may lack the notes that explain its erased entries.
+    pub(super) fn begin_import(&self) -> io::Result<()> {
+        match is_importing(&self.data) {
+            true => Ok(()),
+            false => write_whole(&flag(&self.data, IMPORTING), &[], Existing::Replace),
+        }
     }
 
     /// [CLU-15] Rebuilds the index if erased entries were imported. The journal must by now have
@@ -68,16 +73,21 @@ impl Replica {
         tracing::info!("rebuilding the index, because some of the copied entries are erased");
         self.destroy_keys(&self.pending_cleanup()?)?;
         self.storage.appending(|_no_appends| {
-            write_whole(&flag(&self.data, REBUILDING), &[], Existing::Replace)?;
-            self.index().clear()?;
-            let history = self.storage.history();
-            let more_rows = |at, piece: &_| cleanup::rows(&history, &self.rows, at, piece);
-            replay(&history, &self.rows, clock::now(), FailOn::DamagedKeys, more_rows)
-                .map_err(io::Error::other)?;
-            self.index().purge()?;
-            remove_flag(&self.data, REBUILDING)?;
+            self.rebuild_index()?;
             remove_flag(&self.data, IMPORTING)
         })
+    }
+
+    /// Replays the whole journal. Nothing may be appended meanwhile.
+    pub(super) fn rebuild_index(&self) -> io::Result<()> {
+        write_whole(&flag(&self.data, REBUILDING), &[], Existing::Replace)?;
+        self.index().clear()?;
+        let history = self.storage.history();
+        let more_rows = |at, piece: &_| cleanup::rows(&history, &self.rows, at, piece);
+        replay(&history, &self.rows, clock::now(), FailOn::DamagedKeys, more_rows)
+            .map_err(io::Error::other)?;
+        self.index().purge()?;
+        remove_flag(&self.data, REBUILDING)
     }
 }
 
@@ -112,4 +122,4 @@ fn remove_flag(data: &Path, name: &str) -> io::Result<()> {
 const IMPORTING: &str = "importing";
 const REBUILDING: &str = "rebuilding";
 /// Size at which an export takes no further commit, in bytes.
-const EXPORT_BYTES: usize = 1 << 20;
+pub(super) const EXPORT_BYTES: usize = 1 << 20;

@@ -3,10 +3,9 @@
 use cmtp_client::archive::{HeadBuilder, NodeArchive, Part, Shelf};
 use cmtp_codec::Entry;
 
-use crate::storage::archive::{
-    Lease, PART_BYTES, PARTS_PER_CALL, UploadError, part_of, read_commits,
-};
+use crate::storage::archive::{Lease, PARTS_PER_CALL, UploadError, part_of, read_part};
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 
 /// The writer of a running node's heads.
 pub(super) struct Heads {
@@ -96,7 +95,7 @@ impl Heads {
 
     /// Returns `false` if `part` is not from this journal.
     fn write(&mut self, part: Part, mut builder: HeadBuilder) -> Result<bool, UploadError> {
-        let commits = read_commits(&self.journal, part.first..part.end, 2 * PART_BYTES)?;
+        let commits = read_part(&self.archive, &self.journal, part)?;
         let is_own = part_of(&commits, false) == Some(part);
         if is_own {
             commits.iter().for_each(|commit| builder.push(commit));
@@ -119,9 +118,12 @@ impl Heads {
             return Ok(Err(self.last_end(index)?));
         };
         // After a restore, a head can be of entries that were lost.
-        let leaf =
-            self.journal.entries(last, 1)?.first().and_then(Entry::from_bytes).map(|it| it.leaf());
-        let head = self.archive.head(part)?.filter(|it| Some(it.last_leaf()) == leaf);
+        let own = unless_pruned(self.journal.entries(last, 1))?;
+        let leaf = own.map(|it| it.first().and_then(Entry::from_bytes).map(|it| it.leaf()));
+        let head = self
+            .archive
+            .head(part)?
+            .filter(|it| leaf.is_none_or(|leaf| Some(it.last_leaf()) == leaf));
         let builder = head.and_then(HeadBuilder::after);
         if builder.is_none() {
             self.delete(part)?;

@@ -30,7 +30,11 @@ impl Notes {
         }
         let Range { start, end } = self.scanned;
         let next = if entries.start < start {
-            entries.start.max(start.saturating_sub(ENTRIES_AT_ONCE))..start
+            // Pruned entries take no time.
+            let base = journal.base();
+            let kept = base.stored_before(start).filter(|_| start <= base.index);
+            entries.start.max(kept.map_or(start, |it| it.end).saturating_sub(ENTRIES_AT_ONCE))
+                ..start
         } else if end < entries.end {
             end..entries.end.min(end + ENTRIES_AT_ONCE)
         } else {
@@ -46,7 +50,8 @@ fn read(journal: &Follower, mut entries: Range<u64>) -> io::Result<Destruction> 
     let mut destroyed = Destruction::default();
     while !entries.is_empty() {
         let count = usize::try_from(entries.end - entries.start).unwrap_or(usize::MAX);
-        let read = journal.entries(entries.start, count)?;
+        let read;
+        (entries.start, read) = journal.stored_entries(entries.start, count)?;
         if read.is_empty() {
             break;
         }

@@ -51,6 +51,16 @@ impl Repair {
         let mut faults = Faults::default();
         faults.add_recent(archive, tail, own)?;
         let next_page = faults.add_page(archive, self.next..tail.merged, own)?;
+        // [PRU-9] The journal has only the kept commits of older entries.
+        let base = own.journal.base();
+        for missing in std::mem::take(&mut faults.missing) {
+            match missing {
+                Missing::Entries(it) => {
+                    faults.missing.extend(base.stored(it).map(Missing::Entries))
+                }
+                Missing::Half(_) => faults.missing.push(missing),
+            }
+        }
         let mut repaired = Repaired::Nothing;
         for _ in 0..PARTS_PER_CALL {
             let is_uploaded = match faults.missing.pop() {

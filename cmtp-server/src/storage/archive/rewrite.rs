@@ -3,15 +3,19 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use cmtp_client::archive::Shelf;
 use cmtp_client::archive::{NodeArchive, Part};
 use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::EncryptionKeys;
 
 use crate::storage::archive::key_repair::repair_keys;
 use crate::storage::archive::notes::Notes;
+use crate::storage::archive::write_keys;
 use crate::storage::archive::{
     Lease, PART_BYTES, Tail, UploadError, delete_part, part_of, read_commits, write_part,
 };
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 
 /// The writer of the parts that a running node has uploaded before.
 pub(super) struct Rewriter {
@@ -44,13 +48,42 @@ impl Rewriter {
     pub(super) fn replace(&mut self, part: Part, tail: &Tail) -> Result<bool, UploadError> {
         // A part ends with the commit that fills it.
         let entries = part.first..part.end.min(tail.end());
-        let commits = read_commits(&self.journal, entries, 2 * PART_BYTES)?;
+        let Some(commits) = unless_pruned(read_commits(&self.journal, entries, 2 * PART_BYTES))?
+        else {
+            return self.replace_pruned(part, tail);
+        };
         if part_of(&commits, part.is_recent) != Some(part) {
             self.lease.check()?;
             delete_part(&self.archive, part)?;
             return Ok(false);
         }
         self.write(part, commits, tail).map(|()| true)
+    }
+
+    /// [PRU-9] Like [`Rewriter::replace`], for a part with pruned entries. Its records are their only copy.
+    fn replace_pruned(&mut self, part: Part, tail: &Tail) -> Result<bool, UploadError> {
+        let name = part.name(Shelf::Keys);
+        if !self.archive.parts(Shelf::Records, part.is_recent, part.first)?.contains(&part) {
+            // The kept commits then get parts of their own.
+            self.lease.check()?;
+            return Ok(self.archive.keys.delete([name]).map(|()| true)?);
+        }
+        match self.archive.keys.get_part(&name) {
+            Ok(Some(_)) => return Ok(false),
+            Err(error) if !error.is_unreadable() => return Err(error.into()),
+            _ => {}
+        }
+        while self.notes.scan(&self.journal, &(part.first..tail.end()))? {}
+        let mut keys = vec![0; (part.end - part.first) as usize * EncryptionKeys::LENGTH];
+        for run in self.journal.base().stored(part.first..part.end) {
+            let mut commits = read_commits(&self.journal, run.clone(), usize::MAX)?;
+            let Some(own) = part_of(&commits, false) else { continue };
+            self.notes.destroyed.apply_to(own, &mut commits);
+            let slots = &mut keys.as_chunks_mut().0[(run.start - part.first) as usize..];
+            let pieces = commits.iter().flat_map(|it| &it.pieces);
+            slots.iter_mut().zip(pieces).for_each(|(slot, piece)| *slot = piece.hidden.keys.0);
+        }
+        write_keys(&self.archive, &self.lease, part, keys).map(|()| true)
     }
 
     /// Like [`Rewriter::replace`], for a part with a frozen object.

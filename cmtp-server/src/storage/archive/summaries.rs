@@ -2,9 +2,7 @@
 
 use cmtp_client::archive::{ListedPart, NodeArchive, Part, Shelf};
 
-use crate::storage::archive::{
-    Lease, PART_BYTES, PARTS_PER_CALL, UploadError, part_of, read_commits,
-};
+use crate::storage::archive::{Lease, PARTS_PER_CALL, UploadError, part_of, read_part};
 use crate::storage::journal::Follower;
 
 /// The writer of a running node's summaries.
@@ -79,7 +77,7 @@ impl PartSummaries {
     }
 
     fn write(&self, part: Part) -> Result<(), UploadError> {
-        let commits = read_commits(&self.journal, part.first..part.end, 2 * PART_BYTES)?;
+        let commits = read_part(&self.archive, &self.journal, part)?;
         let own = Some(part).filter(|_| part_of(&commits, false) == Some(part));
         if let Some(summary) = own.and_then(|part| self.archive.encode_summary(part, &commits)) {
             self.lease.check()?;

@@ -14,6 +14,7 @@ use crate::storage::archive::notes::Notes;
 use crate::storage::archive::sweep::CleanObjects;
 use crate::storage::archive::{DestroyedKeys, Destruction, Lease, Sweep, UploadError, Uploaded};
 use crate::storage::journal::Follower;
+use crate::storage::journal::unless_pruned;
 
 /// Compares the keys with the journal's notes. Its errors delay no upload.
 pub(crate) struct Sweeper {
@@ -161,7 +162,8 @@ impl Sweeper {
     /// Returns the digest of the last of the first `count` entries.
     fn last_entry(&self, count: u64) -> io::Result<Option<String>> {
         let Some(last) = count.checked_sub(1) else { return Ok(None) };
-        Ok(self.source.journal.entries(last, 1)?.first().map(|it| Digest::of(it).to_string()))
+        let entries = unless_pruned(self.source.journal.entries(last, 1))?.unwrap_or_default();
+        Ok(entries.first().map(|it| Digest::of(it).to_string()))
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_client::archive::{ArchiveError, NodeArchive, Tag};
+use cmtp_codec::journal::Base;
 use cmtp_codec::journal::{Commit, Record};
+use cmtp_journal::base;
 use cmtp_spec::EntryType;
 
 use crate::node_keys::NodeKeys;
@@ -47,6 +49,10 @@ pub(crate) struct Uploader {
     has_taken_over: bool,
     /// The end of the last part that this process has added.
     added: u64,
+    /// The base that this process has uploaded last.
+    base: Arc<Base>,
+    /// A newer one, and the number of entries that must be archived before it.
+    next_base: Option<(Arc<Base>, u64)>,
     /// `None` at first, and after an error.
     progress: Option<Progress>,
 }
@@ -104,6 +110,8 @@ impl Uploader {
             calls_until_repair: 0,
             has_taken_over: false,
             added: 0,
+            base: Arc::default(),
+            next_base: None,
             progress: None,
         }
     }
@@ -126,6 +134,10 @@ impl Uploader {
     ) -> Result<Uploaded, UploadError> {
         self.keys = keys;
         let mut progress = self.progress.take().map_or_else(|| self.take_over(), Ok)?;
+        let base = self.journal.base();
+        if base.index > 0 && !Arc::ptr_eq(&base, &self.base) {
+            self.next_base.get_or_insert((base, self.journal.durable()));
+        }
         let (tree, mut is_published) = self.claim(&mut progress)?;
         for _ in 0..PARTS_PER_CALL {
             let end = progress.tail.end();
@@ -149,6 +161,16 @@ impl Uploader {
                     Repaired::Nothing => self.calls_until_repair = CALLS_PER_REPAIR,
                 }
             }
+        }
+        // [PRU-9] An archive that lacks pruned entries needs it before its first checkpoint.
+        if let Some((base, _)) = self.next_base.as_ref().filter(|it| is_whole && it.1 <= tree.size)
+        {
+            self.lease.check()?;
+            self.archive
+                .records
+                .put(base::NAME, base.sign(&self.archive.did, self.keys.layer_key()))?;
+            self.base = Arc::clone(base);
+            self.next_base = None;
         }
         let sizes = (tree.size, known.min(tree.size));
         if is_whole && (!is_published || progress.published != sizes) {
@@ -225,9 +247,24 @@ impl Uploader {
     /// Uploads the next entries below `size`, if there are any.
     fn add_part(&self, progress: &mut Progress, size: u64) -> Result<(), UploadError> {
         let Progress { tail, recent_bytes, pending, notes_end, .. } = progress;
+        let base = self.journal.base();
+        // [PRU-9] Each run of kept commits gets merged parts of its own.
+        let is_kept = tail.end() < base.index;
+        if tail.merged < base.index && !tail.recent.is_empty() {
+            let recent = tail.recent.iter().map(|it| self.archive.read(*it));
+            let recent = recent.collect::<Result<Option<Vec<_>>, _>>()?.unwrap_or_default();
+            tail.add(&self.archive, &self.lease, recent.concat(), false)?;
+            tail.recent.clear();
+            *recent_bytes = 0;
+        }
+        let run = base.stored_from(tail.end());
+        if run.start > tail.end() {
+            tail.merged = run.start;
+            *notes_end = self.journal.durable();
+        }
         let mut commits = read_commits(
             &self.journal,
-            tail.end()..size,
+            run.start..size.min(run.end),
             PART_BYTES.saturating_sub(*recent_bytes),
         )?;
         if commits.is_empty() {
@@ -245,7 +282,7 @@ impl Uploader {
             }
         }
         *recent_bytes += commits.iter().map(Commit::size).sum::<usize>();
-        let is_recent = *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
+        let is_recent = !is_kept && *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
         if !is_recent {
             let mut archived = read_commits(&self.journal, tail.merged..tail.end(), usize::MAX)?;
             repair_keys(&self.archive, &tail.recent, &mut archived)?;

@@ -27,6 +27,11 @@ pub(super) async fn send(
     let length: u64 = Request::Import.send(transport, peer, &[]).await?;
     // The first commit is one that both have, so that the member notices another history.
     let mut next = length.min(platform.journal.health().entries).saturating_sub(1);
+    // [PRU-10] A member that lacks pruned entries gets all kept commits instead.
+    let base = platform.journal.base();
+    if next < base {
+        next = if length < base { 0 } else { base };
+    }
     // Read before the length, so that the transfer includes the entry that announces these keys.
     let keys = platform.journal.keys();
     // The note that explains destroyed keys may be beyond the end of a round, so another follows.
@@ -53,9 +58,7 @@ impl Consensus {
     pub(super) async fn on_import(&self, from: MemberId, commits: Bytes) -> io::Result<u64> {
         // [CLU-15] A member MUST accept commits and snapshots only from the leader that it follows.
         self.check_leader(from)?;
-        let import = move |journal: &dyn Replicated| {
-            journal.import(commits).map(|()| journal.health().entries)
-        };
+        let import = move |journal: &dyn Replicated| journal.import(commits);
         let imported = self.platform().with_journal(import).await;
         if let Some(Differs { entries }) = imported.as_ref().err().and_then(Differs::of) {
             self.dispute(entries);

@@ -107,12 +107,15 @@ pub(crate) trait Replicated: Send + Sync {
     /// Makes all entries durable.
     fn sync(&self) -> io::Result<()>;
 
+    /// Returns the index before which entries may be pruned. Does not block.
+    fn base(&self) -> u64;
+
     /// Reads about a megabyte of signed commits, starting at entry `from`, for another member.
     fn export(&self, from: u64) -> io::Result<Export>;
 
     /// Appends commits that another member exported. Checks those that the journal has, as
-    /// [`Replicated::apply`] does.
-    fn import(&self, commits: Bytes) -> io::Result<()>;
+    /// [`Replicated::apply`] does. Returns the entry with which the next export must start.
+    fn import(&self, commits: Bytes) -> io::Result<u64>;
 
     /// Returns the keys that sign the next commit.
     fn keys(&self) -> Bytes;

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use cmtp_codec::journal::{Base, KeptSegment};
 use cmtp_codec::team::Naming;
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_journal::catalog::{self, Row};
@@ -26,8 +27,19 @@ pub(crate) struct Catalog {
     rows: Mutex<BTreeMap<u64, Row>>,
     /// The first entries of the segments that have no row yet.
     backlog: Mutex<BTreeSet<u64>>,
+    /// The segments of kept commits, by their first entry. They have no rows.
+    kept: Mutex<BTreeMap<u64, KeptState>>,
     /// Held while a row is made, so that an older one can't follow it.
     updating: Mutex<()>,
+}
+
+/// What this process knows of a segment of kept commits.
+#[derive(Clone, Copy, Debug)]
+struct KeptState {
+    number: u64,
+    is_swept: bool,
+    /// Whether it may have lost keys since pruning has read it.
+    is_changed: bool,
 }
 
 impl Catalog {
@@ -44,8 +56,7 @@ impl Catalog {
         });
         let size = fs::metadata(dir.join(catalog::NAME)).map_or(0, |it| it.len());
         if is_after_change || size != (rows.len() * Row::LENGTH) as u64 {
-            let _optional = fs::remove_file(dir.join(catalog::NAME));
-            let _optional = append(dir, &Vec::from_iter(rows.values().flat_map(Row::to_bytes)));
+            rewrite(dir, &rows);
         }
         let rows = Mutex::new(rows);
         Self {
@@ -53,8 +64,37 @@ impl Catalog {
             node,
             rows,
             backlog: Mutex::default(),
+            kept: Mutex::default(),
             updating: Mutex::default(),
         }
+    }
+
+    /// Replaces the segments before `base` by its own.
+    pub(crate) fn follow(&self, base: &Base) {
+        let _guard = self.updating.lock();
+        let mut kept = self.kept.lock();
+        let state = |segment: &KeptSegment| {
+            let first = segment.span().start;
+            let known = kept.get(&first).filter(|it| it.number == segment.number).copied();
+            let new = KeptState { number: segment.number, is_swept: false, is_changed: true };
+            (first, known.unwrap_or(new))
+        };
+        *kept = base.segments.iter().map(state).collect();
+        self.backlog.lock().retain(|first| *first >= base.index);
+        let mut rows = self.rows.lock();
+        if rows.extract_if(..base.index, |_, _| true).count() > 0 {
+            rewrite(&self.dir, &rows);
+        }
+    }
+
+    /// Records that the segment which begins at entry `first` has lost keys.
+    pub(crate) fn set_changed(&self, first: u64) {
+        self.kept.lock().entry(first).and_modify(|it| it.is_changed = true);
+    }
+
+    /// Returns whether the kept commits from entry `first` on may have lost keys since the last call.
+    pub(crate) fn take_change(&self, first: u64) -> bool {
+        self.kept.lock().get_mut(&first).is_some_and(|it| std::mem::take(&mut it.is_changed))
     }
 
     /// Returns what a start needs of the segment that begins at entry `first`, unless that must be opened.
@@ -84,7 +124,8 @@ impl Catalog {
 
     /// Returns whether nothing is left to expire in the segment that begins at entry `first`.
     pub(crate) fn is_swept(&self, first: u64) -> bool {
-        self.row(first).is_some_and(|row| row.is_swept)
+        let kept = self.kept.lock().get(&first).map(|it| it.is_swept);
+        kept.unwrap_or_else(|| self.row(first).is_some_and(|row| row.is_swept))
     }
 
     /// Returns whether the file that begins at entry `first` may record an erasure.
@@ -113,6 +154,10 @@ impl Catalog {
 
     fn store(&self, first: u64, is_swept: bool) {
         let _guard = self.updating.lock();
+        if let Some(kept) = self.kept.lock().get_mut(&first) {
+            kept.is_swept |= is_swept;
+            return;
+        }
         let current = self.row(first).filter(|row| row.is_current(&self.dir));
         let Some(mut row) = current.or_else(|| self.make_row(first)) else {
             self.rows.lock().remove(&first);
@@ -164,6 +209,11 @@ fn may_name_member(segment: &Segment, entries: &[u8]) -> bool {
         }
     }
     false
+}
+
+fn rewrite(dir: &Path, rows: &BTreeMap<u64, Row>) {
+    let _optional = fs::remove_file(dir.join(catalog::NAME));
+    let _optional = append(dir, &Vec::from_iter(rows.values().flat_map(Row::to_bytes)));
 }
 
 fn append(dir: &Path, rows: &[u8]) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
@@ -12,6 +13,7 @@ use tokio::sync::oneshot;
 use crate::storage::index::{Index, Row, StoredRow};
 use crate::storage::journal::Journal;
 use crate::storage::journal::messages::MoveRequest;
+use crate::storage::journal::{base, unless_pruned};
 
 impl Journal {
     /// Reads the piece of entry `index`.
@@ -19,7 +21,8 @@ impl Journal {
         self.store.piece(index)
     }
 
-    /// Visits the pieces of these entries, which are in ascending order. Reads each commit once.
+    /// Visits the pieces of these entries, which are in ascending order, unless they are pruned. Reads each
+    /// commit once.
     pub(crate) fn each_piece(
         &self,
         mut entries: &[u64],
@@ -27,7 +30,10 @@ impl Journal {
     ) -> io::Result<()> {
         while !entries.is_empty() {
             // A budget of one byte ends after the first commit.
-            let pieces = self.store.pieces(entries, 1)?;
+            let Some(pieces) = unless_pruned(self.store.pieces(entries, 1))? else {
+                entries = &entries[1..];
+                continue;
+            };
             let (read, rest) = entries.split_at(pieces.len());
             read.iter().zip(pieces).for_each(|(&index, piece)| visit(index, piece));
             entries = rest;
@@ -50,13 +56,21 @@ impl Journal {
     /// Destroys the keys of these entries, which must be in segments and in ascending order.
     pub(crate) fn destroy_moved(&self, pieces: &[u64], degree: Degree) -> Result<(), DestroyError> {
         let mut files = BTreeMap::<u64, Vec<u64>>::new();
-        for &index in pieces {
+        // [PRU-3] Pruning copies keys, and may have failed to remove a copy.
+        let mut has_strays = self.store.has_strays.lock();
+        let base = self.base();
+        if *has_strays {
+            base::finish(&self.dir, &base)?;
+            *has_strays = false;
+        }
+        for &index in pieces.iter().filter(|it| !base.is_pruned(**it)) {
             let (_, first) = self.store.segment(index).ok_or(DestroyError::NotMoved)?;
             files.entry(first).or_default().push(index);
         }
         for (first, entries) in files {
             let (segment, _) = self.store.segment(first).ok_or(DestroyError::NotMoved)?;
             let destroyed = segment.destroy(&entries, degree);
+            self.store.catalog.set_changed(first);
             self.store.filter_keys.erased(first..=entries.last().copied().unwrap_or(first));
             destroyed?;
         }
@@ -73,29 +87,13 @@ impl Journal {
         }
     }
 
-    /// Calls `visit` for every entry and its index, starting with the file that holds entry `from`.
+    /// Calls `visit` for each of `entries` that the journal has, with its index.
     pub(crate) fn each_entry(
         &self,
-        from: u64,
-        mut visit: impl FnMut(u64, Entry),
+        entries: Range<u64>,
+        visit: impl FnMut(u64, Entry),
     ) -> io::Result<()> {
-        self.store
-            .files_from(from)
-            .into_iter()
-            .try_for_each(|first| self.each_entry_of(first, &mut visit))
-    }
-
-    /// Calls `visit` for every entry of the file that starts at entry `first`.
-    pub(super) fn each_entry_of(
-        &self,
-        first: u64,
-        mut visit: impl FnMut(u64, Entry),
-    ) -> io::Result<()> {
-        self.store.each_entry_of(first, |index, bytes| {
-            if let Some(entry) = Entry::from_bytes(bytes) {
-                visit(index, entry);
-            }
-        })
+        self.store.each_entry(entries, visit)
     }
 }
 

@@ -7,7 +7,9 @@ use std::{fs, io};
 use cmtp_base::files::sync_parent;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::KeptSegment;
 use cmtp_journal::WalFile;
+use cmtp_journal::base;
 use cmtp_journal::files::{self, FileKind, WAL};
 
 use crate::storage::journal::segment::{self, Segment};
@@ -15,7 +17,8 @@ use crate::storage::journal::segment::{self, Segment};
 /// Turns the write-ahead logs that start before the entry `end` into segments, because no segment may follow the
 /// last log.
 pub(crate) fn finish_logs(dir: &Path, node: &PublicKey, end: u64) -> io::Result<()> {
-    for (&first, &kind) in files::list(dir)?.range(..end) {
+    let start = base::read(dir)?.base.index;
+    for (&first, &kind) in files::list(dir)?.range(start.min(end)..end) {
         if kind == FileKind::Wal {
             let scanned = WalFile::read(dir, node, first)?.scanned.map_err(io::Error::other)?;
             append(dir, node, scanned.commits.into_iter().map(|(commit, _)| commit).collect())?;
@@ -43,9 +46,14 @@ pub(crate) fn replace(
     remove_log(dir, first)
 }
 
-/// Reads the keys of `entries` from the segment that starts at entry `first`.
-pub(crate) fn stored_keys(dir: &Path, first: u64, entries: Range<u64>) -> io::Result<Vec<u8>> {
-    Segment::new(dir, first).keys(entries)
+/// Reads the keys of `entries` from the segment that starts at entry `first`, or from that of the `kept` commits.
+pub(crate) fn stored_keys(
+    dir: &Path,
+    first: u64,
+    kept: Option<&KeptSegment>,
+    entries: Range<u64>,
+) -> io::Result<Vec<u8>> {
+    kept.map_or_else(|| Segment::new(dir, first), |it| Segment::of_kept(dir, it)).keys(entries)
 }
 
 fn remove_log(dir: &Path, first: u64) -> io::Result<()> {

@@ -35,6 +35,11 @@ impl FilterKeys {
         self.keys.lock().remove(&range.start);
     }
 
+    /// Forgets the keys of the ranges that begin before entry `index`.
+    pub(super) fn remove_before(&self, index: u64) {
+        self.keys.lock().retain(|first, _| *first >= index);
+    }
+
     /// Records that a search has found no usable filter.
     pub(crate) fn missed(&self) {
         self.misses.fetch_add(1, Ordering::Relaxed);

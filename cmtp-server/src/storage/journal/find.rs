@@ -83,8 +83,9 @@ impl Journal {
         let mut named = BTreeMap::new();
         // Any older message may have the same id, so an id stays here.
         let mut left = names.clone();
+        let mut end = u64::MAX;
         for first in self.store.files_from(0).into_iter().rev() {
-            self.each_entry_of(first, |index, entry| {
+            self.each_entry(first..std::mem::replace(&mut end, first), |index, entry| {
                 let is_named = names_of(index, &entry).iter().any(|name| names.contains(name));
                 if is_named && entry.is_of_message() {
                     named.insert(index, entry.message_id);
@@ -102,7 +103,7 @@ impl Journal {
         self.each_piece(&Vec::from_iter(named.keys().copied()), |_, it| from = from.min(it.begin))?;
         let ids: HashSet<_> = named.into_values().collect();
         let mut entries = Vec::new();
-        self.each_entry(from, |index, entry| {
+        self.each_entry(from..u64::MAX, |index, entry| {
             if !ids.contains(&entry.message_id) {
                 return;
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Entry;
-use cmtp_codec::journal::Record;
+use cmtp_codec::journal::{Base, Record};
 use cmtp_journal::files::{self, ENTRIES, WAL};
 use cmtp_journal::{DamagedFile, Item};
 
@@ -31,6 +31,10 @@ impl History {
         self.entries
     }
 
+    pub(crate) fn base(&self) -> Arc<Base> {
+        self.store.base()
+    }
+
     /// Reads the entry `index`, without its record.
     pub(crate) fn entry(&self, index: u64) -> io::Result<Option<Entry>> {
         Ok(self.store.entries(index, 1)?.first().and_then(Entry::from_bytes))
@@ -44,14 +48,11 @@ impl History {
         is_wanted: impl Fn(&Entry) -> bool,
         mut visit: impl FnMut(&Record),
     ) -> io::Result<()> {
-        let (mut wanted, mut read) = (Vec::new(), (0, Vec::new()));
-        for index in ranges.flatten() {
-            let place = |first: u64| usize::try_from(index.checked_sub(first)?).ok();
-            if place(read.0).is_none_or(|place| place >= read.1.len()) {
-                read = (index, self.store.entries(index, ENTRIES_PER_READ)?);
-            }
-            let entry = place(read.0).and_then(|place| read.1.get(place));
-            wanted.extend(entry.and_then(Entry::from_bytes).filter(&is_wanted).map(|_| index));
+        let mut wanted = Vec::new();
+        for range in ranges {
+            self.store.each_entry(*range.start()..range.end() + 1, |index, entry| {
+                wanted.extend(is_wanted(&entry).then_some(index));
+            })?;
         }
         self.store.each_remaining_piece(&wanted, |_, piece| visit(piece))
     }
@@ -94,7 +95,7 @@ impl History {
         let mut reported = Instant::now();
         for first in self.store.files_from(from) {
             let extension = if self.store.segment(first).is_some() { ENTRIES } else { WAL };
-            let path = files::path(&self.dir, first, extension);
+            let path = files::path(&self.dir, self.store.file_of(first), extension);
             let io = |source| JournalOpenError::Io { path: path.clone(), source };
             for item in self.store.items_of(first, from).map_err(io)? {
                 let item = item.map_err(io)?;
@@ -110,6 +111,5 @@ impl History {
     }
 }
 
-const ENTRIES_PER_READ: usize = 64;
 /// Interval between progress messages during replay.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,8 +5,10 @@ mod batches;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
+use std::sync::Arc;
 
 use cmtp_base::{hold_records, parallel};
+use cmtp_codec::journal::Base;
 use cmtp_codec::journal::{
     Commit, Degree, EncryptionKeys, Erasure, Expired, Expiry, Hidden, Record, RecordError,
 };
@@ -157,8 +159,9 @@ pub(crate) fn inspect<T: Send>(
 ) -> Result<JournalCheck, JournalOpenError> {
     let _held = hold_records(dir);
     let mut check = JournalCheck::default();
-    let mut state = CheckState { layers: scope.layers, ..CheckState::default() };
     let mut batches = Batches::new(dir, *node, scope);
+    let base = batches.reader.base()?;
+    let mut state = CheckState { layers: scope.layers, base, ..CheckState::default() };
     while let Some(batch) = batches.next()? {
         let decoded = parallel::map(&batch, |it| it.decode(scope));
         for (Signed { item, sealers, .. }, decoded) in batch.into_iter().zip(decoded) {
@@ -189,9 +192,9 @@ pub(crate) fn inspect<T: Send>(
         check.pending(left, Reader::new(dir, *node, KeySource::Segment))?;
     }
     if !check.faults.is_empty() {
-        let listed = files::list(dir).unwrap_or_default();
+        let pattern = files::patterns(dir);
         for fault in &mut check.faults {
-            fault.files = files::pattern_of(&listed, fault.index).unwrap_or_default();
+            fault.files = pattern(fault.index).unwrap_or_default();
         }
     }
     Ok(check)
@@ -201,6 +204,7 @@ pub(crate) fn inspect<T: Send>(
 #[derive(Default)]
 struct CheckState {
     layers: Layers,
+    base: Arc<Base>,
     /// The entries that have not been visited yet.
     entries: Vec<JournalEntry>,
     /// The first entry that was verified.
@@ -248,6 +252,14 @@ impl JournalCheck {
             decoded.fault.take().into_iter().for_each(&mut fault);
             if entry.is_of_message() && Some(begin) < state.first {
                 // It began before the period.
+            } else if state.base.is_remnant(piece) && !state.unfinished.contains_key(&begin) {
+                // [PRU-4]
+                state.expired.emptied(index);
+                reported.erased = Some(Degree::Forget);
+                self.erased += u64::from(entry.ends_message());
+                if !entry.ends_message() {
+                    continue;
+                }
             } else if entry.is_of_message() {
                 reported.erased = destroyed(&piece.hidden.keys);
                 let message = match state.unfinished.remove(&begin) {
@@ -288,6 +300,7 @@ impl JournalCheck {
             } else if !is_readable(piece) {
                 fault(JournalFaultKind::Note);
             } else if let Some(degree) = Degree::of(entry.entry_type)
+                && !state.expired.note_pruned_erasure(piece, &state.base)
                 && !state.expired.note_erasure(piece)
             {
                 let noted = state.noted.entry(entry.seal).or_insert((index, degree));

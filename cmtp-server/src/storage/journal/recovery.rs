@@ -16,6 +16,7 @@ use cmtp_journal::files::{self, FileKind, RECORDS, WAL};
 use crate::node_keys::NodeKeys;
 use crate::storage::files::{allocate, is_full};
 use crate::storage::index::Seals;
+use crate::storage::journal::base;
 use crate::storage::journal::fence::is_fence;
 use crate::storage::journal::history::History;
 use crate::storage::journal::lock::lock;
@@ -53,12 +54,14 @@ impl RecoveredJournal {
         remove_unfinished(dir)?;
         let node = &keys.public();
         let store = Arc::new(JournalStore::new(dir, keys));
-        let mut report = JournalReport::default();
+        let base = base::open(dir, keys)?;
+        let mut report = JournalReport { entries: base.index, ..JournalReport::default() };
+        store.set_base(dir, base);
         let (mut wal_files, mut moved) = (Vec::new(), Vec::new());
         let listed = files::list(dir);
         let listed =
             listed.map_err(|source| JournalOpenError::Io { path: dir.to_owned(), source })?;
-        for (first, kind) in listed {
+        for (&first, &kind) in listed.range(report.entries..) {
             if first != report.entries {
                 let path = files::path(dir, first, kind.extension());
                 return Err(JournalOpenError::Missing { path, next: report.entries });
@@ -99,6 +102,9 @@ impl RecoveredJournal {
             store.add_wal(first, file.try_clone().map_err(io)?, offsets);
             wal_files.push((first, Wal::new(file, scanned.end, size)));
         }
+        // Only now is the base known to be that of these files.
+        base::finish(dir, &store.base())
+            .map_err(|source| JournalOpenError::Io { path: dir.to_owned(), source })?;
         let (first, wal) = match wal_files.pop() {
             Some(log) => log,
             None => {

@@ -8,12 +8,13 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::{Base, Commit};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::Epoch;
+use crate::storage::journal::base;
 use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::history::History;
 use crate::storage::journal::messages::MoveRequest;
@@ -197,6 +198,21 @@ impl Appender<'_> {
         index(&History::new(dir.clone(), Arc::clone(store), self.next()), &commit)?;
         self.writer.durable.send_replace(self.next());
         Ok(())
+    }
+
+    /// [PRU-10] Makes `base` the whole journal. Its segments are written, and the write-ahead log is empty.
+    pub(crate) fn replace_all(&mut self, base: &Base) -> io::Result<()> {
+        let Journal { dir, store, .. } = &*self.replica.journal;
+        let mut has_strays = store.has_strays.lock();
+        let replaced = base::replace(dir, base, &self.writer.committer.signer.keys);
+        let restarted = replaced.and_then(|base| {
+            store.set_base(dir, base);
+            base::finish(dir, &store.base())?;
+            self.writer.restart()
+        });
+        *has_strays = restarted.is_err();
+        // The next start finds one journal or the other.
+        restarted.inspect_err(|error| _ = self.writer.fail(error))
     }
 
     /// Switches to other signing keys.

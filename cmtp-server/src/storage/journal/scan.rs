@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use cmtp_codec::PublicKey;
+use cmtp_journal::base;
 use cmtp_journal::{WalFile, files};
 
 use crate::storage::journal::segment::Segment;
@@ -31,7 +32,8 @@ pub(crate) fn last_time(dir: &Path, node: &PublicKey) -> io::Result<u64> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         files => files?,
     };
-    for first in files.into_keys().rev() {
+    let base = base::read(dir)?.base;
+    for (&first, _) in files.range(base.index..).rev() {
         let log = match WalFile::read(dir, node, first) {
             // The file was moved, possibly just now.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -50,5 +52,5 @@ pub(crate) fn last_time(dir: &Path, node: &PublicKey) -> io::Result<u64> {
             return Ok(time);
         }
     }
-    Ok(0)
+    Ok(base.time())
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use cmtp_base::files::sync_parent;
 use cmtp_base::platform;
-use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, header};
+use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, KeptSegment, header};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS};
 use cmtp_journal::offsets::{self, OFFSETS};
@@ -66,11 +66,10 @@ impl RecordsWriter {
     fn create(dir: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
         let mut part = TempFile::create(dir, first, RECORDS)?;
         part.out.write_all(&header(node, first))?;
-        let (segment, offsets) = (Segment { dir: dir.to_owned(), first }, CommitOffsets::default());
         Ok(Self {
-            segment,
+            segment: Segment::new(dir, first),
             part,
-            offsets,
+            offsets: CommitOffsets::default(),
             size: HEADER as u64,
             synced: 0,
             has_write: false,
@@ -156,18 +155,41 @@ impl Drop for TempFile {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     dir: PathBuf,
+    /// The number in the names of its files: its first entry, or [`files::id_of`] `kept`.
     first: u64,
+    kept: Option<KeptSegment>,
 }
 
 impl Segment {
     /// Returns the handle of the segment that starts at entry `first`.
     pub(crate) fn new(dir: &Path, first: u64) -> Self {
-        Self { dir: dir.to_owned(), first }
+        Self { dir: dir.to_owned(), first, kept: None }
+    }
+
+    pub(crate) fn of_kept(dir: &Path, kept: &KeptSegment) -> Self {
+        Self { dir: dir.to_owned(), first: files::id_of(kept), kept: Some(kept.clone()) }
+    }
+
+    /// Returns whether it has kept commits, and entry `index` is not among them.
+    pub(crate) fn lacks(&self, index: u64) -> bool {
+        self.kept.is_some() && self.run_from(index).is_err()
+    }
+
+    /// Returns the position of entry `index` in the files, and the end of the consecutive entries that follow.
+    fn run_from(&self, index: u64) -> io::Result<(u64, u64)> {
+        let found = match &self.kept {
+            Some(kept) => {
+                let run = kept.run_from(index).filter(|(run, _)| run.start == index);
+                run.map(|(run, position)| (position, run.end))
+            }
+            None => index.checked_sub(self.first).map(|position| (position, u64::MAX)),
+        };
+        found.ok_or_else(|| damaged("order"))
     }
 
     /// Fails with [`io::ErrorKind::InvalidData`] unless the records have the header of `node`'s journal.
     pub(crate) fn check_header(&self, node: &PublicKey) -> io::Result<()> {
-        if self.reader_from(self.first, 0)?.has_header(node)? {
+        if self.reader_from(self.first(), 0)?.has_header(node)? {
             return Ok(());
         }
         let first = self.first;
@@ -176,9 +198,13 @@ impl Segment {
 
     /// Returns a reader at the commit that holds entry `index`, or at an earlier one.
     pub(crate) fn reader_from(&self, index: u64, read_ahead: usize) -> io::Result<SegmentReader> {
-        let mut reader =
-            SegmentReader::open(&self.dir, self.first, &KeySource::Segment, read_ahead)?;
-        if index > self.first
+        let mut reader = match &self.kept {
+            Some(kept) => {
+                SegmentReader::open_kept(&self.dir, kept, &KeySource::Segment, read_ahead)
+            }
+            None => SegmentReader::open(&self.dir, self.first, &KeySource::Segment, read_ahead),
+        }?;
+        if index > self.first()
             && let Some((first, at)) = self.offsets()?.find(index)
         {
             reader.seek(first, at);
@@ -189,7 +215,7 @@ impl Segment {
     /// Like [`Self::reader_from`], but quicker. If the offsets file is damaged, the reader may be anywhere.
     pub(crate) fn reader_near(&self, index: u64, read_ahead: usize) -> io::Result<SegmentReader> {
         let [first, at] = offsets::find(&self.file(OFFSETS)?, index)?;
-        let mut reader = self.reader_from(self.first, read_ahead)?;
+        let mut reader = self.reader_from(self.first(), read_ahead)?;
         reader.seek(first, at);
         Ok(reader)
     }
@@ -204,7 +230,7 @@ impl Segment {
         }
         // The offsets file may be missing or damaged. This rebuilds it if so.
         let found = self.offsets()?.find(index);
-        let mut reader = self.reader_from(self.first, 0)?;
+        let mut reader = self.reader_from(self.first(), 0)?;
         if let Some((first, at)) = found {
             reader.seek(first, at);
         }
@@ -254,7 +280,7 @@ impl Segment {
     }
 
     fn scan_offsets(&self) -> io::Result<CommitOffsets> {
-        let mut reader = self.reader_from(self.first, SegmentReader::SEQUENTIAL)?;
+        let mut reader = self.reader_from(self.first(), SegmentReader::SEQUENTIAL)?;
         let mut offsets = CommitOffsets::default();
         loop {
             let at = reader.offset();
@@ -266,16 +292,10 @@ impl Segment {
         }
     }
 
-    /// Reads all entries, without their records.
-    pub(crate) fn entries(&self) -> io::Result<Vec<EntryBytes>> {
-        let bytes = fs::read(files::path(&self.dir, self.first, ENTRIES))?;
-        Ok(bytes.as_chunks().0.to_vec())
-    }
-
     /// Reads the keys of these entries, including those that are destroyed.
     pub(crate) fn keys(&self, entries: Range<u64>) -> io::Result<Vec<u8>> {
         let length = EncryptionKeys::LENGTH as u64;
-        let position = entries.start.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
+        let (position, _) = self.run_from(entries.start)?;
         let mut keys = vec![0; ((entries.end - entries.start) * length) as usize];
         self.file(KEYS)?.read_exact_at(&mut keys, position * length).map(|()| keys)
     }
@@ -289,7 +309,7 @@ impl Segment {
             Degree::Forget => &[0; EncryptionKeys::LENGTH][..],
         };
         for index in entries {
-            let position = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
+            let (position, _) = self.run_from(*index)?;
             file.write_all_at(zeros, position.saturating_mul(EncryptionKeys::LENGTH as u64))?;
         }
         file.sync_data()
@@ -313,7 +333,12 @@ impl Segment {
     }
 
     /// Index of the first entry.
-    pub(crate) const fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
+        self.kept.as_ref().map_or(self.first, |it| it.span().start)
+    }
+
+    /// Returns the number in the names of its files.
+    pub(crate) const fn id(&self) -> u64 {
         self.first
     }
 
@@ -326,9 +351,10 @@ impl Segment {
     /// empty if the file ends before `index`.
     pub(crate) fn entries_from(&self, index: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let file = self.file(ENTRIES)?;
-        let skip = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
+        let (skip, end) = self.run_from(index)?;
         let stored = file.metadata()?.len() / Entry::LENGTH as u64;
-        let left = usize::try_from(stored.saturating_sub(skip)).unwrap_or(usize::MAX);
+        let left =
+            usize::try_from(stored.saturating_sub(skip).min(end - index)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(max).saturating_mul(Entry::LENGTH)];
         file.read_exact_at(&mut bytes, skip.saturating_mul(Entry::LENGTH as u64))?;
         Ok(bytes.as_chunks().0.to_vec())

@@ -1,6 +1,7 @@
 //! Lookup of journal entries by index, across WAL files and segments.
 
 mod erased;
+mod pruned;
 mod reads;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cmtp_codec::journal::{Commit, Record};
+use cmtp_codec::journal::{Base, Commit, Record};
 use cmtp_codec::{Digest, Entry, PublicKey};
 pub(crate) use cmtp_journal::EntryBytes;
 use cmtp_journal::{Item, files};
@@ -24,6 +25,7 @@ use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::segment::Segment;
 use crate::storage::journal::signers::Signers;
 use crate::storage::journal::store::erased::Notes;
+pub(crate) use crate::storage::journal::store::pruned::{is_pruned, unless_pruned};
 pub(crate) use crate::storage::journal::store::reads::{Check, Items, UnreadableEntry};
 
 /// The table of journal files. The writer appends to it, and any thread can read it.
@@ -32,6 +34,12 @@ pub(crate) struct JournalStore {
     pub(super) catalog: Catalog,
     signers: Signers,
     files: RwLock<BTreeMap<u64, JournalFile>>,
+    /// It changes together with `files`, while `replacing` is locked.
+    base: RwLock<Arc<Base>>,
+    /// Whether files may exist that the base does not list. It is locked while keys are copied or destroyed.
+    pub(super) has_strays: Mutex<bool>,
+    /// See [`Journal::lock_upkeep`](super::Journal::lock_upkeep).
+    pub(super) upkeep: Arc<tokio::sync::Mutex<()>>,
     recent: Mutex<RecentEntries>,
     /// Transparency log numbers, by the first entry index of the commit that opened each log.
     logs: RwLock<BTreeMap<u64, u32>>,
@@ -40,7 +48,7 @@ pub(crate) struct JournalStore {
     /// The number of entries that are known to be durable.
     durable: AtomicU64,
     pub(super) filter_keys: FilterKeys,
-    /// Write-locked while a segment's records and offsets files are replaced.
+    /// Write-locked while a segment's files are replaced.
     replacing: RwLock<()>,
     /// The last entry that could not be read.
     unreadable: Mutex<Option<UnreadableEntry>>,
@@ -79,6 +87,9 @@ impl JournalStore {
             catalog: Catalog::open(dir, keys.public()),
             signers: Signers::new(keys),
             files: RwLock::default(),
+            base: RwLock::default(),
+            has_strays: Mutex::default(),
+            upkeep: Arc::default(),
             recent: Mutex::default(),
             logs: RwLock::default(),
             last_time: AtomicU64::default(),
@@ -176,7 +187,7 @@ impl JournalStore {
     }
 
     /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
-    /// empty if there are none yet.
+    /// empty if there are none yet. It ends before a pruned entry.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         if let Some(entries) = self.recent.lock().get(from, max) {
             return Ok(entries);
@@ -184,6 +195,7 @@ impl JournalStore {
         let mut entries = Vec::new();
         while entries.len() < max {
             let next = from + entries.len() as u64;
+            let guard = self.replacing.read();
             if let Some(CommitLocation::Segment(segment)) = self.find(next) {
                 let moved = segment.entries_from(next, max - entries.len())?;
                 if !moved.is_empty() {
@@ -191,10 +203,11 @@ impl JournalStore {
                     continue;
                 }
             }
+            drop(guard);
+            let is_end =
+                |error: &io::Error| error.kind() == io::ErrorKind::NotFound || is_pruned(error);
             let commit = match self.read(next) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !entries.is_empty() => {
-                    break;
-                }
+                Err(error) if is_end(&error) && !entries.is_empty() => break,
                 read => read?,
             };
             let skip = usize::try_from(next - commit.first).unwrap_or(usize::MAX);
@@ -210,43 +223,44 @@ impl JournalStore {
         files.range(start..).map(|(first, _)| *first).collect()
     }
 
-    /// Returns the first entry index of the file that holds entry `index`.
+    /// Returns the number in the name of the file that holds entry `index`.
     pub(crate) fn file_of(&self, index: u64) -> u64 {
-        self.file_range(index).start
+        self.segment(index).map_or_else(|| self.file_range(index).start, |(it, _)| it.id())
     }
 
     /// Returns an entry's seal hash F, or `None` if the entry does not exist.
     pub(crate) fn seal(&self, index: u64) -> io::Result<Option<Digest>> {
         match self.entries(index, 1) {
             Ok(entries) => Ok(entries.first().and_then(Entry::from_bytes).map(|entry| entry.seal)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound || is_pruned(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Calls `visit` for every entry of the file that starts at entry `first`. Does not read the records of segments.
-    pub(crate) fn each_entry_of(
+    /// Calls `visit` for each of `entries` that the journal has. Does not read the records of segments.
+    pub(crate) fn each_entry(
         &self,
-        first: u64,
-        mut visit: impl FnMut(u64, &EntryBytes),
+        entries: Range<u64>,
+        mut visit: impl FnMut(u64, Entry),
     ) -> io::Result<()> {
-        let file = self.files.read().get(&first).cloned();
-        match file.ok_or_else(|| missing(first))? {
-            JournalFile::Segment(segment) => {
-                let entries = segment.entries()?;
-                (first..).zip(&entries).for_each(|(index, entry)| visit(index, entry));
+        let mut next = entries.start;
+        while next < entries.end {
+            let count = ENTRIES_PER_READ.min(entries.end - next) as usize;
+            let (first, read) = match self.stored_entries(next, count) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && self.is_end(next) => break,
+                read => read?,
+            };
+            for (index, bytes) in (first..entries.end).zip(&read) {
+                Entry::from_bytes(bytes).into_iter().for_each(|entry| visit(index, entry));
             }
-            JournalFile::Wal(_, commits) => {
-                for (at, _) in commits {
-                    // The file may have been moved by now.
-                    let commit = self.read(at)?;
-                    for (index, piece) in (commit.first..).zip(&commit.pieces) {
-                        visit(index, &piece.entry.to_bytes());
-                    }
-                }
-            }
+            next = if read.is_empty() { entries.end } else { first + read.len() as u64 };
         }
         Ok(())
+    }
+
+    /// Returns whether entry `index` would be in the newest file.
+    fn is_end(&self, index: u64) -> bool {
+        self.file_range(index).end == u64::MAX
     }
 
     /// Returns the segment that holds entry `index` and its first entry index, or `None` while the
@@ -270,6 +284,10 @@ impl JournalStore {
     /// [RET-7] It does nothing if a key is zeros without an erasure, because that call would pass for an expired one.
     pub(crate) fn compact(self: &Arc<Self>, first: u64, node: &PublicKey) -> io::Result<()> {
         let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
+        // Pruning rewrites the kept commits.
+        if first < self.base().index {
+            return Ok(());
+        }
         let mut has_lost_key = false;
         let items = self.items_of(first, first)?.take_while(|item| {
             let Ok(Item::Commit(commit)) = item else { return true };
@@ -327,6 +345,7 @@ impl JournalStore {
         let files = self.files.read();
         let (&first, file) = files.range(..=index).next_back()?;
         match file {
+            JournalFile::Segment(segment) if segment.lacks(index) => None,
             JournalFile::Segment(segment) => Some(CommitLocation::Segment(segment.clone())),
             JournalFile::Wal(log, commits) => {
                 let after = commits.partition_point(|(first, _)| *first <= index);
@@ -360,5 +379,7 @@ fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("no entry {index}"))
 }
 
+/// About 300 kB of entries.
+const ENTRIES_PER_READ: u64 = 4096;
 /// Number of cached entries: 4.5 MB, and more than one second at full load.
 const RECENT: usize = 1 << 16;

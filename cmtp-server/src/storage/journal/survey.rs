@@ -36,8 +36,8 @@ impl Survey {
         let mut files = Vec::new();
         while let Some(item) = reader.next_item()? {
             let first = reader.file();
-            if files.last() != Some(&first) {
-                files.push(first);
+            if files.last().is_none_or(|(_, last)| *last != first) {
+                files.push((item.entries().start, first));
             }
             match item {
                 Item::Commit(it) if signatures.as_mut().is_some_and(|all| !all.is_signed(&it)) => {
@@ -71,7 +71,9 @@ impl Survey {
                 commit.pieces.iter().any(|it| ErasedEntries::is_note(&it.entry))
             }
             // The end of a write-ahead log does not say how many entries it had.
-            Remains::Records(_) | Remains::Nothing(_) => gap.damage.cause != Cause::Header,
+            Remains::Records(_) | Remains::Nothing(_) => {
+                !matches!(gap.damage.cause, Cause::Header | Cause::Base)
+            }
         };
     }
 
@@ -102,15 +104,15 @@ impl Survey {
         }
     }
 
-    /// [ERA-8] Adds the keys that are zeros without an erasure. `files` are the first entries of all files.
-    fn add_destroyed_keys(&mut self, files: &[u64]) {
+    /// [ERA-8] Adds the keys that are zeros without an erasure. `files` has the first entry and the ID of each file.
+    fn add_destroyed_keys(&mut self, files: &[(u64, u64)]) {
         if self.has_lost_notes {
             return;
         }
         let mut found = Vec::new();
         for index in self.contents.unnoted().chain(self.cores.unnoted()) {
-            let before = &files[..files.partition_point(|first| *first <= index)];
-            damaged_key(before.last().copied().unwrap_or(0), index).add_to(&mut found);
+            let before = &files[..files.partition_point(|(first, _)| *first <= index)];
+            damaged_key(before.last().map_or(0, |(_, id)| *id), index).add_to(&mut found);
         }
         found.append(&mut self.damaged);
         found.sort_by_key(|it| it.first);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_codec::Receipt;
 use cmtp_codec::journal::{ALIGN, Commit, HEADER, PREFIX};
+use cmtp_codec::log::log_origin;
 use cmtp_journal::files;
 use cmtp_spec::JournalMode;
 use parking_lot::{Mutex, RwLock};
@@ -380,6 +381,22 @@ impl Writer {
         Ok(())
     }
 
+    /// Continues at the store's base, which is beyond all entries so far.
+    pub(super) fn restart(&mut self) -> io::Result<()> {
+        let first = self.store.base().index;
+        let node = self.committer.signer.keys.public();
+        let path = files::path(&self.dir, first, files::WAL);
+        let file = wal::create(&path, &node, first, self.segment_bytes)?;
+        self.store.add_wal(first, file.try_clone()?, Vec::new());
+        self.committer.wal = Wal::new(file, HEADER as u64, self.segment_bytes);
+        self.committer.next = first;
+        self.committer.last_time = self.store.last_time();
+        self.committer.signer.log_origin = log_origin(&node, self.store.log_of(first));
+        self.wal_first = first;
+        self.synced();
+        Ok(())
+    }
+
     pub(super) fn sync(&mut self) {
         match self.committer.wal.sync() {
             Ok(()) => self.synced(),
@@ -404,7 +421,7 @@ impl Writer {
 
     /// [JRN-5] Fails the journal, so that it acknowledges nothing more. After a failed sync, the
     /// disk's contents are unknown.
-    fn fail(&self, error: &io::Error) -> JournalError {
+    pub(super) fn fail(&self, error: &io::Error) -> JournalError {
         let dir = self.dir.display();
         self.failed.send_if_modified(|failed| {
             let first = failed.is_none();

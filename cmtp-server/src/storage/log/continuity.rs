@@ -129,7 +129,12 @@ impl KnownCheckpoints {
             }
             // A witness that reported only a size is checked later, by asking it to cosign.
             let Some(checkpoint) = checkpoint else { continue };
-            if root_at(size, journal, dir, last, edge)?.0 != checkpoint.root.0 {
+            let root = match root_at(size, journal, dir, last, edge) {
+                // So is one that is older than the tiles.
+                Err(LogError::Pruned { .. }) => continue,
+                root => root?,
+            };
+            if root.0 != checkpoint.root.0 {
                 return Err(LogError::WitnessOther { witness: witness.clone(), size });
             }
         }
@@ -151,7 +156,11 @@ fn root_at(
             return Ok(root);
         }
     }
-    let mut edge = if size < edge.size() { Edge::default() } else { edge.clone() };
+    let start = Edge::at(&journal.base());
+    if size < start.size() {
+        return Err(LogError::Pruned { start: start.size() });
+    }
+    let mut edge = if (start.size()..=size).contains(&edge.size()) { edge.clone() } else { start };
     while edge.size() < size {
         let left = usize::try_from(size - edge.size()).unwrap_or(READ_BATCH);
         let entries = journal.entries(edge.size(), left.min(READ_BATCH))?;

@@ -26,6 +26,10 @@ impl LogDir {
         Self(path.into())
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
     /// Writes tiles and entry bundles. A full one replaces its partial versions.
     pub(crate) fn write(&self, files: &[TileFile]) -> io::Result<()> {
         let mut dirs = BTreeSet::new();

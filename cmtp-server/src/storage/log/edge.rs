@@ -4,6 +4,7 @@
 use std::io;
 
 use cmtp_codec::Digest;
+use cmtp_codec::journal::Base;
 use cmtp_codec::log::{Levels, Tile, bundle};
 use cmtp_codec::merkle::leaf;
 use tlog_tiles::tlog::Hash;
@@ -48,14 +49,23 @@ impl Edge {
         Some(Self { levels, entries })
     }
 
+    /// Returns the tree from which the entries of a journal with this `base` continue.
+    pub(crate) fn at(base: &Base) -> Self {
+        Self { levels: base.edge.clone(), entries: Vec::new() }
+    }
+
+    pub(crate) fn into_levels(self) -> Levels {
+        self.levels
+    }
+
     /// Builds the tree of the first `size` entries of `journal`, or of all if it has fewer. Passes the
-    /// files that fill to `take`, in batches. Blocks on the disk.
+    /// files that fill after the base to `take`, in batches. Blocks on the disk.
     pub(crate) fn from_journal(
         journal: &Follower,
         size: u64,
         mut take: impl FnMut(Vec<TileFile>) -> io::Result<()>,
     ) -> io::Result<Self> {
-        let mut edge = Self::default();
+        let mut edge = Self::at(&journal.base());
         while edge.size() < size {
             let left = usize::try_from(size - edge.size()).unwrap_or(usize::MAX);
             let entries = journal.entries(edge.size(), left.min(READ_BATCH))?;

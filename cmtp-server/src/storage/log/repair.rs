@@ -11,40 +11,55 @@ use crate::storage::log::{LogError, TransparencyLog};
 pub(super) type LastRepair = Mutex<Option<Instant>>;
 
 impl TransparencyLog {
-    /// [CLU-37] Compares every tile under the last checkpoint with the journal, and rewrites those that
+    /// [CLU-37] Compares every tile from the base to the last checkpoint with the journal, and rewrites those that
     /// differ. Blocks on the disk.
     ///
     /// # Errors
     /// [`LogError::Other`] if the journal has another root than the checkpoint. No tile changes then.
     pub(crate) fn repair(&self) -> Result<(), LogError> {
+        self.repair_until(self.checkpoint().size).map(drop)
+    }
+
+    /// Like [`Self::repair`], for the tiles from the journal's base to `size`. Returns the tree of that size.
+    pub(super) fn repair_until(&self, size: u64) -> Result<Edge, LogError> {
         let tree = self.checkpoint();
         let mut wrong = Vec::new();
-        let edge = Edge::from_journal(&self.journal, tree.size, |mut full| {
+        let edge = Edge::from_journal(&self.journal, size, |mut full| {
             full.retain(|file| !self.dir.has(file));
             wrong.extend(full.into_iter().take(REPAIRED_MAX.saturating_sub(wrong.len())));
             Ok(())
         })?;
-        if edge.size() < tree.size {
-            return Err(LogError::Other { size: tree.size });
+        if edge.size() != size {
+            return Err(LogError::Other { size });
         }
         if wrong.is_empty() {
-            return Ok(());
+            return Ok(edge);
+        }
+        if size < tree.size {
+            // Only the checkpoint says whether the tiles or the entries are right.
+            return self.repair().map(|()| edge);
         }
         if edge.root() != tree.root {
-            return Err(LogError::Other { size: tree.size });
+            return Err(LogError::Other { size });
         }
         tracing::warn!(files = wrong.len(), "rewriting damaged tiles of the log; check the disk");
-        Ok(self.dir.write(&wrong)?)
+        self.dir.write(&wrong)?;
+        Ok(edge)
     }
 
-    /// Runs `read`, and once more after a repair if the tiles are unusable.
+    /// Runs `read`, and once more after a repair if the tiles are unusable. It needs none before the leaf `first`.
     pub(super) fn repairing<T>(
         &self,
+        first: u64,
         read: impl Fn() -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let result = read();
         if !matches!(result, Err(LogError::Tiles { .. })) {
             return result;
+        }
+        let start = self.journal.base().log_start;
+        if (1..start).contains(&first) {
+            return Err(LogError::Pruned { start });
         }
         let mut last = self.last_repair.lock();
         if last.is_none_or(|end| end.elapsed() >= REPAIR_INTERVAL) {

@@ -156,7 +156,7 @@ impl Sequencer {
     /// Extends the tree to `size` durable entries, and writes its tiles.
     fn extend(&mut self, size: u64) -> Result<(), LogError> {
         // If a step failed between the tiles and the checkpoint, redo it from the last signed tree.
-        if self.edge.size() != self.last.size {
+        if self.edge.size() != self.last.size.max(self.journal.base().edge.size()) {
             self.edge = restore(&self.dir, &self.journal, &self.last)?;
         }
         self.journal.sync()?;
@@ -296,6 +296,12 @@ pub(crate) fn restore(
 ) -> Result<Edge, LogError> {
     if journal.durable() < last.size {
         return Err(LogError::Smaller { size: last.size, entries: journal.durable() });
+    }
+    // A new log starts with the tiles of the earlier ones.
+    let base = journal.base();
+    if last.size < base.index {
+        dir.share_older_tiles(&base)?;
+        return Ok(Edge::at(&base));
     }
     match from_files(dir, journal, last.size) {
         Ok(edge) if edge.root() == last.root => return Ok(edge),

@@ -37,6 +37,19 @@ impl Stamps {
         })
     }
 
+    /// Removes those of log `number` that cover no entry from `index` on.
+    pub(super) fn remove_until(&self, number: u32, index: u64) -> io::Result<()> {
+        let dir = self.dir.sibling(number);
+        let old = self.with_sizes(number, |sizes| {
+            Vec::from_iter(sizes.drain(..sizes.partition_point(|size| *size <= index)))
+        })?;
+        let names = old.into_iter().flat_map(|size| [reply_name(size), size.to_string()]);
+        names.map(|name| fs::remove_file(dir.file(STAMPS, name))).try_for_each(|it| match it {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+    }
+
     /// Returns the size of the last stamped checkpoint of a log, or 0.
     pub(crate) fn latest(&self, number: u32) -> io::Result<u64> {
         self.with_sizes(number, |sizes| sizes.last().copied().unwrap_or_default())

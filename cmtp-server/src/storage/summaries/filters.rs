@@ -49,7 +49,7 @@ impl Summaries {
     /// Returns the number of entries that could have a filter, and have none in use.
     pub(crate) fn filter_lag(&self) -> u64 {
         let end = self.range_of(self.journal.durable()).start;
-        end.saturating_sub(self.journal.filter_keys().covered())
+        end.saturating_sub(self.journal.base().index + self.journal.filter_keys().covered())
     }
 
     /// Opens the filter of a [`Self::stored_range`], unless it is missing or of no use.

@@ -45,7 +45,10 @@ impl Writes {
         if last.replace(attempt) == Some(attempt) {
             return Ok(());
         }
-        let from = now.saturating_sub(RECORD_LIFETIME);
+        // [PRU-5] The ids of pruned writes stay rejected.
+        let pruned =
+            Some(journal.base().time()).filter(|it| *it > 0).map_or(0, |it| it + WINDOW + 1);
+        let from = now.saturating_sub(RECORD_LIFETIME).max(pruned);
         let Some(entries) = entries_of_writes(journal, from)? else { return Ok(()) };
         let (records, forgotten) = replay(journal, &entries, from)?;
         if forgotten >= attempt.forgotten {
@@ -77,7 +80,8 @@ fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>
     let (mut next, mut found) =
         (follower.last_until(earliest)?.map_or(0, |it| it.index), Vec::new());
     while found.len() <= ENTRIES_MAX {
-        let page = follower.entries(next, PAGE)?;
+        let page;
+        (next, page) = follower.stored_entries(next, PAGE)?;
         if page.is_empty() {
             return Ok(Some(found));
         }

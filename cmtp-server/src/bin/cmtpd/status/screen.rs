@@ -6,7 +6,8 @@ use cmtp_server::PeerStatus;
 
 use crate::amounts::{bytes, count, latency, span, time};
 use crate::peer::list::link;
-use crate::status::snapshot::{Bus, Disk, KeyStatus, LogStatus, Requests, Snapshot};
+use crate::status::snapshot::{Bus, Disk, JournalStatus, KeyStatus, LogStatus, Requests, Snapshot};
+use crate::status::usage::Usage;
 
 /// Formats a snapshot as rows of a name and a value. Long values wrap within their column.
 pub(crate) fn text(snapshot: &Snapshot) -> String {
@@ -32,8 +33,10 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
     rows.extend(
         journal.retention.map(|it| ("retention", format!("calls expire after {}", span(it)))),
     );
+    rows.extend(pruning(journal).map(|it| ("pruning", it)));
     rows.extend(journal.filter_lag.map(|lag| ("search", filters(lag, journal.entries))));
     rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "not responding".to_owned(), disk)));
+    rows.extend(usage(&snapshot.usage));
     rows.extend(log(&snapshot.log));
     rows.push(("keys", keys(&snapshot.keys, *now)));
     rows.push(("bus", snapshot.bus.as_ref().map_or_else(|| "none".to_owned(), bus)));
@@ -76,6 +79,28 @@ fn filters(lag: u64, entries: u64) -> String {
 fn disk(disk: &Disk) -> String {
     let share = 100 * u128::from(disk.free) / u128::from(disk.size.max(1));
     format!("{} ({share} %) free of {}", bytes(disk.free), bytes(disk.size))
+}
+
+fn pruning(journal: &JournalStatus) -> Option<String> {
+    let hashes = journal.log_age.map(|it| format!("the log keeps hashes for {}", span(it)));
+    let entries =
+        journal.pruned_until.map(|it| format!("expired entries are gone up to {}", time(it)));
+    entries.into_iter().chain(hashes).reduce(|entries, hashes| format!("{entries}; {hashes}"))
+}
+
+fn usage(usage: &Usage) -> [(&'static str, String); 2] {
+    let Usage { journal, kept, log, index, summaries, added_per_day } = *usage;
+    let parts = [
+        ("journal", journal),
+        ("kept commits", kept),
+        ("log", log),
+        ("index", index),
+        ("summaries", summaries),
+    ];
+    let parts = parts.iter().filter(|(_, size)| *size > 0);
+    let parts = Vec::from_iter(parts.map(|(name, size)| format!("{name} {}", bytes(*size))));
+    let growth = format!("{} a day since the start, before retention", bytes(added_per_day));
+    [("used by", parts.join(", ")), ("growth", growth)]
 }
 
 fn log(log: &LogStatus) -> Vec<(&'static str, String)> {

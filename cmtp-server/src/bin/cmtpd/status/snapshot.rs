@@ -6,11 +6,13 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cmtp_server::{JOURNAL, NodeKeys, NodeStatus, PeerStatus};
+use cmtp_spec::SECOND;
 use serde::Serialize;
 
 use crate::address_file;
 use crate::operator::KEYS;
 use crate::status::samples::Samples;
+use crate::status::usage::Usage;
 
 /// The output of `cmtpd status --json`.
 ///
@@ -28,6 +30,7 @@ pub(crate) struct Snapshot {
     pub(crate) connections: u64,
     pub(crate) requests: Requests,
     pub(crate) journal: JournalStatus,
+    pub(crate) usage: Usage,
     /// `None` if the disk does not respond.
     pub(crate) disk: Option<Disk>,
     pub(crate) log: LogStatus,
@@ -60,6 +63,12 @@ pub(crate) struct JournalStatus {
     /// The age at which calls expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<u64>,
+    /// The age at which the log loses the hash of an expired entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) log_age: Option<u64>,
+    /// The time up to which expired entries have left the disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pruned_until: Option<u64>,
     /// The number of entries that lack Bloom filters, if the node has a console.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) filter_lag: Option<u64>,
@@ -109,6 +118,8 @@ impl Snapshot {
         let changed = fs::metadata(data.join(KEYS)).and_then(|file| file.modified());
         let version = samples.by("cmtpd_build_info", "version").into_keys().next();
         let cosigned = samples.by("cmtpd_log_cosigned", "witness").into_iter();
+        let base = cmtp_journal::base::read(&data.join(JOURNAL))?.base;
+        let usage = Usage::new(data, &base, &samples, now.saturating_sub(started));
         Ok(Self {
             did: keys.public().to_string(),
             address: address_file::read(data)?.to_string(),
@@ -120,10 +131,13 @@ impl Snapshot {
             requests: Requests::new(&samples, before, elapsed, now.saturating_sub(started)),
             journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
-                size: size(&data.join(JOURNAL)),
-                retention: status.settings.and_then(|it| it.retention_age),
+                size: usage.journal + usage.kept,
+                retention: status.settings.as_ref().and_then(|it| it.retention_age),
+                log_age: status.settings.and_then(|it| it.retention_log_age),
+                pruned_until: (base.index > 0).then(|| base.time() / SECOND),
                 filter_lag: samples.count("cmtpd_filter_lag"),
             },
+            usage,
             disk: samples
                 .count("cmtpd_disk_free_bytes")
                 .map(|free| Disk { free, size: count("cmtpd_disk_size_bytes") }),
@@ -177,10 +191,4 @@ fn rate(count: u64, time: Duration) -> f64 {
 
 fn seconds<E>(since: Result<Duration, E>) -> u64 {
     since.map_or(0, |since| since.as_secs())
-}
-
-/// Returns the total size of a directory's files. Skips files that disappear meanwhile.
-fn size(directory: &Path) -> u64 {
-    let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -151,6 +151,10 @@ pub(super) async fn writes(
     journal: &Follower,
     all: Range<u64>,
 ) -> Result<(Vec<u64>, u64), Refusal> {
+    let all = journal.base().stored_from(all.start).start.min(all.end)..all.end;
+    if all.is_empty() {
+        return Ok((Vec::new(), all.end));
+    }
     let count = usize::try_from(all.end - all.start).map_or(ENTRIES, |count| count.min(ENTRIES));
     let entries = journal.read(all.start, count).await.map_err(|error| unreadable(&error))?;
     let is_write = |entry: Entry| {

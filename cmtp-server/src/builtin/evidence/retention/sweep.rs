@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 use std::{io, mem};
 
+use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Expiry, Hidden, Record};
-use cmtp_codec::{Digest, Entry};
 use cmtp_journal::{DamagedFile, Gap, Item, OpenMessages, Remains};
-use cmtp_spec::{EntryType, Opcode, Status};
+use cmtp_spec::{EntryType, Opcode};
 
 use crate::builtin::contracts;
 use crate::builtin::events::{groups, store};
 use crate::builtin::evidence::retention::RetentionError;
+use crate::builtin::evidence::retention::kept::is_permanent;
 use crate::builtin::evidence::retention::space::{Space, ciphertext_size};
 use crate::builtin::state::{KeyState, Rows, State, Written, written};
 use crate::clock::micros;
@@ -100,14 +101,16 @@ impl Sweep {
                     }
                     self.commit(&commit)?;
                 }
-                Item::Gap(gap) => self.gap(&gap)?,
+                Item::Gap(gap) => {
+                    self.space.set_damaged(first);
+                    self.gap(&gap)?;
+                }
             }
         }
         Ok(())
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), RetentionError> {
-        self.space.set_damaged(gap.damage.first);
         match &gap.remains {
             Remains::Entries(commit) => {
                 let has_key = |(_, piece): (u64, &Record)| piece.hidden.keys.has_content();
@@ -341,14 +344,6 @@ fn is_local_write(at: u64, Record { entry, begin, .. }: &Record) -> bool {
 
 fn local_writes(commit: &Commit) -> impl Iterator<Item = (u64, &Record)> {
     (commit.first..).zip(&commit.pieces).filter(|(at, piece)| is_local_write(*at, piece))
-}
-
-/// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful
-/// writes to IAM and the Registrar.
-fn is_permanent(entry: &Entry) -> bool {
-    let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
-    let is_own = !entry.is_of_message() && entry.entry_type != EntryType::CHANGES;
-    is_own || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
 }
 
 /// Number of entries at which a note is full. The last file of a note may exceed this.

@@ -89,7 +89,9 @@ impl JournalRecords {
             if self.searched >= until {
                 return Ok(None);
             }
-            let entries = self.journal.follow().entries(self.searched, SEARCHED_AT_ONCE)?;
+            let entries;
+            (self.searched, entries) =
+                self.journal.follow().stored_entries(self.searched, SEARCHED_AT_ONCE)?;
             if entries.is_empty() {
                 return Ok(None);
             }

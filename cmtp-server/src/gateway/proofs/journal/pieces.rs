@@ -16,6 +16,7 @@ use cmtp_spec::{EntryType, KeyUse, limits};
 use crate::gateway::link::Link;
 use crate::gateway::proofs::journal::archived::{ArchiveReader, ArchivedRecords};
 use crate::gateway::proofs::journal::journalled::JournalRecords;
+use crate::storage::journal::is_pruned;
 
 /// A request for a proof, whose MAC is valid.
 pub(super) struct Query {
@@ -228,7 +229,8 @@ impl Pieces {
 
 impl From<io::Error> for Missing {
     fn from(error: io::Error) -> Self {
-        Self::Unreadable(error)
+        // [PRU-6]
+        if is_pruned(&error) { Self::Erased } else { Self::Unreadable(error) }
     }
 }
 

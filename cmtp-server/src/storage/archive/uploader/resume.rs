@@ -91,7 +91,8 @@ impl Uploader {
         self.record_keys_place()?;
         tail.tidy(&self.archive, &self.lease, size)?;
         let (mut pending, mut next) = (Destruction::default(), size);
-        while let Some(commit) = read_commits(&self.journal, next..tail.end(), 0)?.pop() {
+        let stored = |next| self.journal.base().stored_from(next).start..tail.end();
+        while let Some(commit) = read_commits(&self.journal, stored(next), 0)?.pop() {
             (commit.first..)
                 .zip(&commit.pieces)
                 .for_each(|(index, it)| pending.add_note(index, it));
@@ -135,7 +136,8 @@ impl Uploader {
 
     /// Fails unless the journal has the last of the archive's `size` entries.
     fn check_last_entry(&self, size: u64) -> Result<(), UploadError> {
-        let Some(last) = size.checked_sub(1) else { return Ok(()) };
+        let last = size.checked_sub(1).filter(|it| !self.journal.base().is_pruned(*it));
+        let Some(last) = last else { return Ok(()) };
         let commits = match PartReader::new(self.archive.clone().without_keys()).read_from(last) {
             // The repair writes it again.
             Err(ArchiveError::Frozen { .. }) if size <= self.journal.durable() => return Ok(()),

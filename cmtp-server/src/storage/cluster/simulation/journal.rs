@@ -193,12 +193,16 @@ impl Replicated for SimulatedJournal {
         Ok(Export { commits, next, lacks_keys: items.iter().any(is_erased) })
     }
 
-    fn import(&self, commits: Bytes) -> io::Result<()> {
-        if commits.is_empty() {
-            return Ok(());
+    fn base(&self) -> u64 {
+        0
+    }
+
+    fn import(&self, commits: Bytes) -> io::Result<u64> {
+        if !commits.is_empty() {
+            let (first, items): (usize, Vec<Item>) = serde_json::from_slice(&commits)?;
+            self.append(first, &items)?;
         }
-        let (first, items): (usize, Vec<Item>) = serde_json::from_slice(&commits)?;
-        self.append(first, &items)
+        Ok(self.health().entries)
     }
 
     fn keys(&self) -> Bytes {

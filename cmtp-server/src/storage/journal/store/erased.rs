@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::io;
 
-use cmtp_codec::Entry;
 use cmtp_journal::ErasedEntries;
 
 use crate::storage::journal::store::JournalStore;
@@ -15,6 +14,13 @@ pub(super) struct Notes {
     erased: ErasedEntries,
     /// The index after the last entry that was read, by the first entry of its file.
     read: HashMap<u64, u64>,
+}
+
+impl Notes {
+    /// Drops the positions in the files before `index`, which have been replaced.
+    pub(super) fn forget_files_before(&mut self, index: u64) {
+        self.read.retain(|first, _| *first >= index);
+    }
 }
 
 impl JournalStore {
@@ -47,25 +53,14 @@ impl JournalStore {
 
     /// Reads the new notes of the file that has the entries from `first` to before `end`.
     fn read_notes(&self, notes: &mut Notes, first: u64, end: u64) -> io::Result<()> {
-        let next = notes.read.entry(first).or_insert(first);
-        while *next < end {
-            let count = ENTRIES_PER_READ.min(end - *next) as usize;
-            let entries = match self.entries(*next, count) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && end == u64::MAX => break,
-                read => read?,
-            };
-            let is_note = |it| Entry::from_bytes(it).is_some_and(|it| ErasedEntries::is_note(&it));
-            let found = (*next..).zip(&entries).filter(|(_, it)| is_note(it));
-            let found = Vec::from_iter(found.map(|(index, _)| index));
-            self.each_remaining_piece(&found, |index, note| notes.erased.add(index, note))?;
-            if entries.is_empty() {
-                break;
-            }
-            *next += entries.len() as u64;
-        }
+        let mut next = notes.read.get(&first).copied().unwrap_or(first);
+        let mut found = Vec::new();
+        self.each_entry(next..end, |index, entry| {
+            found.extend(ErasedEntries::is_note(&entry).then_some(index));
+            next = index + 1;
+        })?;
+        self.each_remaining_piece(&found, |index, note| notes.erased.add(index, note))?;
+        notes.read.insert(first, next);
         Ok(())
     }
 }
-
-/// About 300 kB of entries.
-const ENTRIES_PER_READ: u64 = 4096;

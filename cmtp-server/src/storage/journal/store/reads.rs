@@ -9,6 +9,7 @@ use cmtp_journal::{Cause, DamagedFile, Gap, Item, Remains, SegmentReader};
 
 use crate::descriptors;
 use crate::storage::journal::body::{read_body, read_repaired_body};
+use crate::storage::journal::store::pruned::{is_pruned, pruned, unless_pruned};
 use crate::storage::journal::store::{CommitLocation, JournalFile, JournalStore, missing};
 use crate::storage::journal::survey::damaged_key;
 
@@ -45,12 +46,13 @@ impl JournalStore {
     /// Reads the commit or the gap that holds entry `index`.
     pub(crate) fn item(&self, index: u64, check: Check) -> io::Result<Item> {
         let _guard = self.replacing.read();
-        let mut location = self.find(index).ok_or_else(|| missing(index))?;
+        let absent = || if index < self.base().index { pruned(index) } else { missing(index) };
+        let mut location = self.find(index).ok_or_else(absent)?;
         let read = loop {
             match location {
                 CommitLocation::Segment(segment) => {
                     let item = segment.item_of(index);
-                    break item.map(|it| it.map(|it| self.verify(segment.first(), it, check)));
+                    break item.map(|it| it.map(|it| self.verify(segment.id(), it, check)));
                 }
                 CommitLocation::Wal(first, log, at) => match (read_wal(&log, at), self.find(index))
                 {
@@ -100,6 +102,7 @@ impl JournalStore {
             let _guard = self.replacing.read();
             segment.reader_from(from, SegmentReader::SEQUENTIAL)?
         };
+        let id = segment.id();
         let items = std::iter::from_fn(move || reader.read().transpose());
         let items = items.filter(move |it| !it.as_ref().is_ok_and(|it| it.entries().end <= from));
         Ok(Box::new(items.map(move |item| {
@@ -110,20 +113,24 @@ impl JournalStore {
                 Item::Commit(commit) if commit.pieces.iter().all(is_keyless) => Check::Checksum,
                 _ => Check::Signature,
             };
-            let item = store.verify(first, item, check);
+            let item = store.verify(id, item, check);
             store.record_damage(&item);
             Ok(item)
         })))
     }
 
-    /// Visits the pieces of these ascending entries. Of a damaged piece, only the keys can be trusted.
+    /// Visits the pieces of these ascending entries, unless they are pruned. Of a damaged piece, only the keys can be trusted.
     pub(crate) fn each_remaining_piece(
         &self,
         mut entries: &[u64],
         mut visit: impl FnMut(u64, &Record),
     ) -> io::Result<()> {
         while let Some(&next) = entries.first() {
-            let commit = match self.item(next, Check::Checksum)? {
+            let Some(item) = unless_pruned(self.item(next, Check::Checksum))? else {
+                entries = &entries[1..];
+                continue;
+            };
+            let commit = match item {
                 Item::Commit(commit) => commit,
                 Item::Gap(gap) => match gap.stand_in() {
                     Some(commit) if !matches!(gap.remains, Remains::Nothing(_)) => commit,
@@ -147,6 +154,7 @@ impl JournalStore {
                 Ok(Item::Commit(commit)) => return Ok(Some(commit.time)),
                 Ok(Item::Gap(gap)) => index = gap.damage.entries.end,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+                Err(error) if is_pruned(&error) => index = self.base().stored_from(index).start,
                 Err(error) => return Err(error),
             }
         }
@@ -191,13 +199,14 @@ impl JournalStore {
     /// Reads that entry again, and forgets it if the error has passed.
     pub(crate) fn retry_unreadable(&self) {
         let Some(UnreadableEntry { index, .. }) = self.unreadable() else { return };
-        let Ok(commit) = self.read_signed(index) else { return };
-        if (commit.first..).zip(&commit.pieces).all(|(at, it)| self.check_key(at, it).is_ok()) {
+        let Ok(commit) = unless_pruned(self.read_signed(index)) else { return };
+        let mut pieces = commit.iter().flat_map(|it| (it.first..).zip(&it.pieces));
+        if pieces.all(|(at, it)| self.check_key(at, it).is_ok()) {
             self.unreadable.lock().take_if(|entry| entry.index == index);
         }
     }
 
-    /// Turns a commit of the segment that starts at entry `first` into a gap, if it fails `check`.
+    /// Turns a commit of the segment with the ID `first` into a gap, if it fails `check`.
     fn verify(&self, first: u64, item: Item, check: Check) -> Item {
         match item {
             Item::Commit(commit) if check == Check::Signature => {

@@ -15,6 +15,7 @@ use cmtp_client::program::Progress;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, Expired, Expiry, Record};
 use cmtp_journal::{Cause, DamagedFile, ErasedEntries, LOST_KEYS, files};
+use cmtp_view::value;
 
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::progress;
@@ -64,6 +65,8 @@ pub(super) struct Commits {
     since: u64,
     /// Whether `ahead` may have entries left.
     is_behind: Cell<bool>,
+    /// Whether retention may have run since the last read.
+    was_unlocked: Cell<bool>,
     /// The value of `--keys`.
     keys: Option<PathBuf>,
     /// Whether a search may skip calls by the node's Bloom filters.
@@ -99,6 +102,7 @@ impl Commits {
             zeroed_until: 0,
             since: 0,
             is_behind: Cell::new(true),
+            was_unlocked: Cell::new(false),
             keys: None,
             uses_filters: false,
         }
@@ -121,6 +125,9 @@ impl Commits {
     pub(super) fn read(&mut self) -> Outcome<Option<Box<Commit>>> {
         if let Some(note) = self.notes.pop_front() {
             return Ok(Some(Box::new(Arc::unwrap_or_clone(note))));
+        }
+        if self.was_unlocked.take() {
+            self.journal.renew_base().map_err(failure)?;
         }
         let commit = read(&mut self.journal, &self.progress);
         if self.damage.borrow().last() != self.journal.damage().last() {
@@ -170,7 +177,8 @@ impl Commits {
         self.zeroed_until = files.range(index + 1..).next().map_or(u64::MAX, |(first, _)| *first);
         // The fault may be in the entry that erases it.
         let cause = self.erased.unreadable_note_after(index).unwrap_or(index);
-        let first = files.range(..=cause).next_back().map_or(0, |(first, _)| *first);
+        let file = || files.range(..=cause).next_back().map_or(0, |(first, _)| *first);
+        let first = self.journal.base().segment_from(cause).map_or_else(file, files::id_of);
         let key = DamagedFile { first, entries: cause..cause + 1, cause: Cause::Key };
         let damage = self.ahead.damage().iter().find(|it| it.entries.contains(&cause));
         self.journal.add_damage(damage.unwrap_or(&key));
@@ -182,7 +190,7 @@ impl Commits {
     fn read_notes(&mut self) {
         self.is_behind.set(false);
         // The main pass reports errors when it gets there.
-        if self.ahead.reopen().is_err() {
+        if self.ahead.renew_base().and_then(|()| self.ahead.reopen()).is_err() {
             return;
         }
         while let Ok(Some(commit)) = read(&mut self.ahead, &self.progress) {
@@ -199,13 +207,19 @@ impl Commits {
         let result = self.progress.suspend(|| self.journal.unlocked(print));
         if started.elapsed() >= RETENTION_TIME_MIN && self.journal.archive().is_none() {
             self.is_behind.set(true);
+            self.was_unlocked.set(true);
         }
         result
     }
 
     /// Returns the error for a request that was not found, unless damage may have hidden it.
     pub(super) fn unless_damaged(&self, not_found: Failure) -> Failure {
-        let Some(damage) = self.journal.damage().first() else { return not_found };
+        let Some(damage) = self.journal.damage().first() else {
+            return match pruned_note(&self.journal, 0) {
+                Some(note) => not_found.with_advice(&note),
+                None => not_found,
+            };
+        };
         Failure::invalid(anyhow!("the request was not found, but {damage}"))
     }
 
@@ -215,14 +229,19 @@ impl Commits {
     }
 }
 
+/// Names the calls from the time `since` on that `journal` no longer has, if there are any.
+pub(super) fn pruned_note(journal: &Journal, since: u64) -> Option<String> {
+    let until = Some(journal.base().time()).filter(|it| *it > 0 && *it >= since)?;
+    Some(format!("the node has pruned the expired calls up to {}", value::time(until)))
+}
+
 pub(super) fn warn_of_damage(damage: &[DamagedFile]) {
     damage.iter().for_each(|it| say!("cmtp: warning: {it}"));
 }
 
 /// Adds the names of the files with the entry `index`, if `source` is a directory.
 pub(super) fn name_files(failure: Failure, source: &Path, index: u64) -> Failure {
-    let files = files::list(&source.join("journal")).unwrap_or_default();
-    match files::pattern_of(&files, index) {
+    match files::patterns(&source.join("journal"))(index) {
         Some(pattern) => {
             failure.with_advice(&format!("examine journal/{pattern}, which has entry {index}"))
         }

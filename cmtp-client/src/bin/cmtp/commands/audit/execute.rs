@@ -95,7 +95,12 @@ fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<ContractHis
         records.filter_map(|(key, it)| Some((rows::of_record(key)?, String::from_utf8_lossy(it))));
     let (addresses, records): (BTreeSet<_>, String) = records.unzip();
     let history = ContractHistory::default();
+    let mut next = 0;
     each(journal, |index, record| {
+        // The pruned entries may have written any row.
+        if std::mem::replace(&mut next, index + 1) < index.min(end) {
+            history.skip();
+        }
         if record.entry.entry_type != EntryType::CHANGES {
             return true;
         }

@@ -18,11 +18,18 @@ pub(super) struct Executor {
     calls: HashMap<Digest, u64>,
     /// The latest edition that a call has run under.
     edition: u32,
+    /// The index after the last commit.
+    next: u64,
 }
 
 impl Executor {
     /// [AUD-17] Executes the contract writes of a commit that the auditor has accepted.
     pub(super) fn take(&mut self, commit: &Commit, auditor: &mut Auditor) {
+        // [AUD-31] The pruned entries may have written any row.
+        if commit.first > self.next {
+            self.history.skip();
+        }
+        self.next = commit.first.saturating_add(commit.pieces.len() as u64);
         for (offset, (index, record)) in (commit.first..).zip(&commit.pieces).enumerate() {
             if record.entry.entry_type != EntryType::CHANGES {
                 continue;

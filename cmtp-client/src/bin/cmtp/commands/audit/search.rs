@@ -20,7 +20,7 @@ use cmtp_client::program::Progress;
 use cmtp_codec::http::Attribution;
 use cmtp_codec::journal::Commit;
 
-use crate::commands::audit::commits::{Commits, Source, name_files, warn_of_damage};
+use crate::commands::audit::commits::{Commits, Source, name_files, pruned_note, warn_of_damage};
 use crate::commands::audit::search::printer::{Layout, Printer};
 use crate::commands::audit::{bucket, searched_user};
 use crate::exit::{Exit, Failure, Outcome};
@@ -116,6 +116,8 @@ impl Search {
         let listed = if self.unsearched { Listed::Unsearched } else { Listed::Matches };
         // Only a directory has any, and that is the only source then.
         let damage = journals.first().map(|it| Rc::clone(&it.damage)).unwrap_or_default();
+        let since = self.filter.since.unwrap_or(0);
+        let pruned = journals.first().and_then(|it| pruned_note(&it.journal, since));
         let summary = search(&self.filter, journals, listed, &mut printer);
         // The requests before an error are still printed.
         printer.flush()?;
@@ -131,6 +133,7 @@ impl Search {
         } else if summary.is_complete && summary.unsearched.is_empty() {
             say!("cmtp: the filters could be applied to every request");
         }
+        pruned.inspect(|note| say!("cmtp: note: {note}"));
         let has_filters = !self.scan && self.source.path.join(DIRECTORY).is_dir();
         let lacks_terms = self.filter.text.is_some() && BloomQuery::of(&self.filter).is_empty();
         if has_filters && lacks_terms && started.elapsed() > SLOW_SEARCH {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_base::clock;
 use cmtp_client::archive::{HeadCheck, NodeArchive, STATE_DIRECTORY, TEST_MARK};
+use cmtp_client::audit::search::micros;
 use cmtp_client::audit::summary::SummaryCheck;
 use cmtp_client::audit::summary::bloom::wrong_filters;
 use cmtp_client::audit::{
@@ -66,7 +67,8 @@ use crate::terminal::{self, say};
 ///
 ///   sound       (exit 0)  no check failed, and you trust the node
 ///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node,
-///                         or a --receipt could not be checked
+///                         a --receipt could not be checked, or the node has pruned entries
+///                         that --since does not exclude
 ///   invalid     (exit 4)  a check failed; the output names it
 ///   empty       (exit 2)  the journal has no entries
 ///
@@ -141,6 +143,10 @@ pub(crate) struct Verify {
     /// node.
     #[arg(long, value_name = "TIME", value_parser = cmtp_client::text::duration)]
     max_age: Option<Duration>,
+    /// Accept that the node has pruned its entries before this time, such as 30d or 2026-03-01. All remaining
+    /// entries are still checked.
+    #[arg(long, value_name = "TIME", value_parser = micros)]
+    since: Option<u64>,
     /// Print all counts on a terminal too.
     #[arg(short, long)]
     verbose: bool,
@@ -296,6 +302,7 @@ impl Verify {
             skipped,
             time: now,
             last_time,
+            since: self.since.unwrap_or(0),
             state: archive.and_then(|it| it.listed.as_ref()).map(|it| it.state),
             has_keys,
             is_trusted,

@@ -227,6 +227,9 @@ fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
     wanted.sort_unstable_by(|left, right| right.cmp(left));
     wanted.dedup();
     while let Some(&next) = wanted.last() {
+        if commits.journal.base().is_pruned(next) {
+            return Err(commits.unless_damaged(anyhow!("{path}: entry {next} is gone").into()));
+        }
         let Some(commit) = commits.read()? else {
             let last = commits.journal.next_index().saturating_sub(1);
             let missing = anyhow!("{path}: there is no entry {next}; the last one is {last}");

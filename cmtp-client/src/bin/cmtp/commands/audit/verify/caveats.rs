@@ -1,6 +1,6 @@
 //! The limits of an audit's verdict. Every form of output has the same ones.
 
-use cmtp_codec::audit::{Check, Restore, Summary};
+use cmtp_codec::audit::{Check, Pruned, Restore, Summary};
 use cmtp_codec::fleet::NodeState;
 use cmtp_view::value;
 
@@ -21,6 +21,7 @@ pub(super) const CHECKS: [(Check, &str, &str); 5] = [
 pub(super) fn of(report: &AuditReport) -> Vec<String> {
     let summary = &report.summary;
     let mut lines = Vec::from_iter(fleet_state(report));
+    lines.extend(pruned(report));
     lines.extend(receipts(summary));
     lines.extend(messages(summary));
     lines.extend(report.skipped.lines());
@@ -56,6 +57,31 @@ fn fleet_state(report: &AuditReport) -> Option<String> {
         }
         NodeState::Active | NodeState::Retired => None,
     }
+}
+
+/// [AUD-31]
+fn pruned(report: &AuditReport) -> Vec<String> {
+    let Some(Pruned { index, time, kept, has_lost_checkpoints, .. }) = report.summary.pruned else {
+        return Vec::new();
+    };
+    let until =
+        if time < u64::MAX { format!(" up to {}", value::time(time)) } else { String::new() };
+    let advice = match time >= report.since {
+        true => "; if you need only a later period, pass --since",
+        false => "",
+    };
+    let mut lines = vec![format!(
+        "not checked: the period{until}, because the node has pruned {} of its first {index} entries{advice}",
+        index - kept
+    )];
+    if has_lost_checkpoints {
+        lines.push(
+            "not checked: that the log continues your earlier checkpoints, because the node has \
+             pruned their hashes"
+                .to_owned(),
+        );
+    }
+    lines
 }
 
 /// [AUD-27]

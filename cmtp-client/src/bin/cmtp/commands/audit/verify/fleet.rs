@@ -132,7 +132,9 @@ impl FleetReport<'_> {
             Verdict::Invalid
         } else if nodes().all(|it| it.verdict() == Verdict::Empty) {
             Verdict::Empty
-        } else if self.is_pinned && !nodes().any(AuditReport::has_doubtful_receipt) {
+        } else if self.is_pinned
+            && !nodes().any(|it| it.has_doubtful_receipt() || it.lacks_period())
+        {
             Verdict::Sound
         } else {
             Verdict::Consistent

@@ -40,6 +40,8 @@ pub(super) struct AuditReport {
     pub(super) time: u64,
     /// The time of the last entry, in microseconds since 1970.
     pub(super) last_time: Option<u64>,
+    /// The value of `--since`, or 0.
+    pub(super) since: u64,
     /// The node's state in its fleet.
     pub(super) state: Option<NodeState>,
     /// Whether the audited directory contains the node's private keys.
@@ -56,11 +58,16 @@ impl AuditReport {
             Verdict::Invalid
         } else if self.summary.entries == 0 {
             Verdict::Empty
-        } else if self.is_trusted && !self.has_doubtful_receipt() {
+        } else if self.is_trusted && !self.has_doubtful_receipt() && !self.lacks_period() {
             Verdict::Sound
         } else {
             Verdict::Consistent
         }
+    }
+
+    /// [AUD-31] Returns whether the node has pruned entries or hashes that the user wants to have checked.
+    pub(super) fn lacks_period(&self) -> bool {
+        self.summary.pruned.is_some_and(|it| it.time >= self.since || it.has_lost_checkpoints)
     }
 
     /// [AUD-27] Returns whether a receipt was not found, although its entry has had time to arrive.
@@ -94,6 +101,7 @@ impl AuditReport {
             let lost = restore.checked_loss().map_or("-".to_owned(), |lost| lost.to_string());
             text.push_str(&format!("restore {index} {log} {lost}\n"));
         }
+        text.extend(self.summary.pruned.map(|it| format!("pruned {} {}\n", it.index, it.time)));
         text.extend(self.state.map(|state| format!("fleet {state}\n")));
         text.push_str(if self.is_witnessed {
             "witnesses required\n"
@@ -152,6 +160,9 @@ impl AuditReport {
             "unchecked_receipts": receipts,
             "caveats": caveats::of(self),
         });
+        if let Some(it) = self.summary.pruned {
+            json["pruned"] = json!({ "index": it.index, "time": it.time, "kept": it.kept });
+        }
         if let Some(state) = self.state {
             json["state"] = json!(state.as_str());
         }
