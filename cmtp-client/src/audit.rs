@@ -493,7 +493,7 @@ fn check_log_number(auditor: &mut Auditor, checkpoint: &Checkpoint, policy: Opti
     let Some((_, number)) = parse_log_origin(&checkpoint.origin) else { return };
     let last = auditor.log_number();
     // A served log has no entry before its first bundle, so it may lack the one that declares a restore.
-    let has_restores = !auditor.base().is_pruned(0);
+    let has_restores = auditor.base().index == 0 || auditor.base().signed_by.is_some();
     let fault = if number > last && has_restores && auditor.next_index() >= checkpoint.size {
         format!("it is of log {number}, but no entry declares that restore")
     } else if number < last && policy.is_some_and(Policy::asks_for_witnesses) {

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use cmtp_codec::fleet::{Certificate, ErasedEntries, NodeState, RosterNode};
 use cmtp_codec::journal::{Base, Commit, EncryptionKeys, HEADER, PREFIX, framed};
-use cmtp_codec::log::{Growth, parse_log_origin};
+use cmtp_codec::log::{Growth, Levels, parse_log_origin};
 use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
 use cmtp_journal::base;
+use cmtp_spec::KeyUse;
 
 use crate::archive::Archive;
 use crate::archive::bucket::{Bucket, BucketUrl, Listed};
@@ -314,11 +315,33 @@ impl NodeArchive {
         list.ok_or_else(|| self.records.damaged(Self::KEY_LIST, "the node has not signed it"))
     }
 
-    /// [PRU-9] Reads the node's last base, if it has pruned its journal. The caller must check who has signed it.
+    /// [PRU-9] Reads and verifies the node's last base, if it has pruned its journal.
     pub fn base(&self) -> Result<Option<Base>, ArchiveError> {
         let Some(object) = self.records.get_part(base::NAME)? else { return Ok(None) };
-        let damaged = || self.records.damaged(base::NAME, "it does not match its signature");
-        Base::read(&object.bytes).map(Some).ok_or_else(damaged)
+        // A stranger or a thief could otherwise leave out a revocation.
+        let list = self.key_list()?.filter(|_| self.revoked().is_none());
+        let is_own = |base: &Base| {
+            list.zip(base.signed_by).is_some_and(|(list, (node, signer))| {
+                node == self.did && list.lists(KeyUse::LAYER, &signer) && !list.is_marked(&signer)
+            })
+        };
+        let damaged = || self.records.damaged(base::NAME, "the node has not signed it");
+        Base::read(&object.bytes).filter(is_own).map(Some).ok_or_else(damaged)
+    }
+
+    /// [PRU-9] Returns the node's base if the archive lacks entries before it. Without a valid base, a reader takes
+    /// the archive for complete, and so reports the gap.
+    pub fn base_after_gap(&self) -> Result<Option<Base>, ArchiveError> {
+        match self.base() {
+            Ok(Some(base)) if self.merged_until(0..base.index)? < base.index => Ok(Some(base)),
+            Ok(_) | Err(ArchiveError::Damaged { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the tree from which the archive has every entry. It is empty unless there is a gap before the base.
+    pub fn first_tree(&self) -> Result<Levels, ArchiveError> {
+        Ok(self.base_after_gap()?.map(|it| it.edge).unwrap_or_default())
     }
 
     /// Returns the first of `entries` that no merged part has, or else their end.

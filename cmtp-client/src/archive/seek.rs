@@ -68,6 +68,19 @@ impl Seeker {
         self.read(index, place.as_ref())
     }
 
+    /// [PRU-9] Like [`Self::commit`]. If the archive lacks that entry because it is pruned, returns the next kept commit.
+    pub fn commit_from(&mut self, index: u64) -> Result<Option<Arc<Commit>>, ArchiveError> {
+        match self.commit(index) {
+            Err(error @ ArchiveError::Damaged { .. }) => match self.archive().base() {
+                Ok(Some(base)) if base.is_pruned(index) => {
+                    self.commit(base.stored_from(index).start)
+                }
+                _ => Err(error),
+            },
+            commit => commit,
+        }
+    }
+
     /// Returns an entry from `index` on, before which the message `begin` does not continue.
     pub fn skip(&mut self, begin: u64, index: u64) -> Result<u64, ArchiveError> {
         let head = if self.has(index) { None } else { self.head_of(index)? };
@@ -126,7 +139,10 @@ impl Seeker {
         let head = self.archive().last_head(checkpoint.untrusted().size).ok()?;
         let levels = head.and_then(|head| head.levels());
         let quick = levels.and_then(|levels| self.prove(index, checkpoint.clone(), levels));
-        quick.or_else(|| self.prove(index, checkpoint, Levels::default()))
+        quick.or_else(|| {
+            let first = self.archive().first_tree().ok().filter(|it| it.size() <= index)?;
+            self.prove(index, checkpoint, first)
+        })
     }
 
     /// Takes the tiles in `levels` from heads, and hashes the later entries.
@@ -151,9 +167,10 @@ impl Seeker {
                 Some(commit) => vec![Commit::clone(&commit)],
                 None => parts.read_from(levels.size()).ok()?,
             };
-            commits.first().filter(|it| it.first == levels.size())?;
+            let skipped = levels.size().checked_sub(commits.first()?.first)? as usize;
             let left = usize::try_from(size - levels.size()).unwrap_or(usize::MAX);
-            for record in commits.iter().flat_map(|commit| &commit.pieces).take(left) {
+            for record in commits.iter().flat_map(|commit| &commit.pieces).skip(skipped).take(left)
+            {
                 levels.push(record.entry.leaf(), |tile, hashes| {
                     if (tile.first_leaf()..tile.leaf(Tile::FULL)).contains(&index) {
                         tiles.push((tile, hashes.to_vec()));

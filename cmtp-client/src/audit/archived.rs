@@ -122,9 +122,7 @@ impl Audit {
             if options.log_only { archive.clone().without_keys() } else { archive.clone() };
         let mut journal = Journal::of_archive(archive.clone(), 0);
         // [PRU-9] An archive with all entries is audited in full, whatever the node has pruned.
-        if let Some(base) = unless_damaged(archive.base())?
-            && archive.merged_until(0..base.index)? < base.index
-        {
+        if let Some(base) = archive.base_after_gap()? {
             journal.use_base(Arc::new(base));
         }
         // Other nodes need it for proofs, and auditors without keys for everything.

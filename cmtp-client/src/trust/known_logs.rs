@@ -108,7 +108,7 @@ fn describe(broken: &LogBroken) -> String {
         // [PRU-8]
         GrowthError::OtherSize { old: 0, known } => format!(
             "the node cannot prove that its log continues the {known} entries of your last call. \
-             If its operator confirms that they are older than its retention.log-age"
+             Do not rely on this node. If its operator confirms that they are older than its retention.log-age"
         ),
         _ => format!(
             "the node's log is inconsistent: {broken}. Do not rely on this node. If its operator \

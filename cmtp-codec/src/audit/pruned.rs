@@ -72,15 +72,26 @@ impl Auditor {
 
     /// Takes the time of the entry `index`.
     pub(super) fn date_pruned(&mut self, index: u64) {
-        if let Some(pruned) = &mut self.summary.pruned
-            && index + 1 >= pruned.index
-        {
-            pruned.time = pruned.time.min(self.last_time);
+        let Some(pruned) = self.summary.pruned.as_mut().filter(|it| index + 1 >= it.index) else {
+            return;
+        };
+        pruned.time = pruned.time.min(self.last_time);
+        // [PRU-1] Other commands take that time from the base.
+        let is_stated = index + 1 == pruned.index && self.base.signed_by.is_some();
+        if is_stated && self.base.time() != self.last_time {
+            self.findings.push(Finding::at(index, What::Files("its base states another time")));
         }
     }
 
-    /// [PRU-1] Checks that the node has signed the base.
+    /// [PRU-1] Checks that the node has signed the base, and that it hides no loss.
     pub(super) fn check_base(&mut self) {
+        // [AUD-23] A served log may lack the entry that declares the restore.
+        if let Some((number, known)) = self.tree.lost_head().filter(|_| self.base.index > 0) {
+            self.summary.lost = self.summary.lost.max(known);
+            if number > self.accepted_log {
+                self.findings.push(Finding::at(self.next, What::Lost { known }));
+            }
+        }
         let Some((node, signer)) = self.base.signed_by else { return };
         let is_listed = self.keys.as_ref().is_none_or(|it| it.lists(KeyUse::LAYER, &signer));
         if node != self.node || !is_listed && !self.summary.is_broken {

@@ -22,6 +22,8 @@ pub struct TreeHead {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TreeCheck {
     log: Option<TreeHead>,
+    /// The number of that log.
+    number: u32,
     known: Vec<KnownHead>,
     marks: Vec<MarkedHead>,
     entries: Levels,
@@ -68,6 +70,7 @@ impl TreeCheck {
     /// Returns the known size if a larger checkpoint, or one of a later log, was seen before.
     pub(crate) fn set_checkpoint(&mut self, number: u32, head: TreeHead) -> Option<u64> {
         self.log = Some(head);
+        self.number = number;
         let is_later = |known: &KnownHead| number < known.number;
         let is_more = |known: &KnownHead| known.number == number && known.head.size > head.size;
         let more = self.known.iter().filter(|known| is_later(known) || is_more(known));
@@ -89,6 +92,13 @@ impl TreeCheck {
     /// Returns whether there are stored checkpoints, and all are smaller than `size`.
     pub(crate) fn knows_only_heads_before(&self, size: u64) -> bool {
         self.known.iter().map(|it| it.head.size).max().is_some_and(|newest| newest < size)
+    }
+
+    /// Returns the number of the checkpoint's log, and the largest known size of an earlier one that exceeds the tree.
+    pub(crate) fn lost_head(&self) -> Option<(u32, u64)> {
+        let earlier = self.known.iter().filter(|it| it.number < self.number);
+        let size = earlier.map(|it| it.head.size).max()?;
+        (size > self.size().max(self.leaves())).then_some((self.number, size))
     }
 
     /// Starts with the leaves of `tree`, whose number is a multiple of [`Tile::FULL`].

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, PartReader};
 use cmtp_codec::fleet::RosterNode;
-use cmtp_codec::log::{Checkpoint, Growth, Levels};
+use cmtp_codec::log::{Checkpoint, Growth};
 
 /// The result of [`advance`].
 pub(super) enum Step {
@@ -60,17 +60,16 @@ impl Unproved {
     /// Returns whether the archived entries have both trees. It reads all parts.
     pub(super) fn is_in(&self, archive: &NodeArchive) -> Result<bool, ArchiveError> {
         let (mut parts, mut levels) =
-            (PartReader::new(archive.clone().without_keys()), Levels::default());
+            (PartReader::new(archive.clone().without_keys()), archive.first_tree()?);
         let mut matches = 0;
         while levels.size() < self.new.size {
             let commits = match parts.read_from(levels.size()) {
                 Err(ArchiveError::Damaged { .. }) => Vec::new(),
                 commits => commits?,
             };
-            if commits.is_empty() {
-                break;
-            }
-            for record in commits.iter().flat_map(|commit| &commit.pieces) {
+            let Some(first) = commits.first() else { break };
+            let skipped = levels.size().saturating_sub(first.first) as usize;
+            for record in commits.iter().flat_map(|commit| &commit.pieces).skip(skipped) {
                 levels.push(record.entry.leaf(), |_, _| {});
                 let is_reached =
                     |it: &Checkpoint| it.size == levels.size() && it.root == levels.root();

@@ -34,6 +34,9 @@ impl ListedTree {
         listed: &RosterNode,
         deadline: Instant,
     ) -> Result<bool, ArchiveError> {
+        if self.size == 0 && self.matches.is_none() {
+            self.set_edge(&parts.archive.first_tree()?);
+        }
         while self.matches.is_none() {
             let mut levels = self.levels();
             let entries = read_entries(parts, levels.size(), listed)?;

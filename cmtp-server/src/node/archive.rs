@@ -385,7 +385,7 @@ impl Node {
             if sweeper.is_contested() {
                 uploader.check()?;
             }
-            Ok::<_, UploadError>((uploaded, uploader.frozen_warning(), sweeper.result()))
+            Ok::<_, UploadError>((uploaded, uploader.storage_warning(), sweeper.result()))
         };
         let (Uploaded { entries, has_more, .. }, frozen, swept) = on_own_thread(upload).await?;
         self.set_warning(WarningSubject::ErasedKeys, swept.warning.clone());

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::platform;
 use cmtp_codec::{Mark, PublicKey};
-use cmtp_journal::base;
 
 use crate::builtin::evidence::erase::EraseError;
 use crate::clock::now;
@@ -38,6 +37,7 @@ use crate::node::erase_closed::finish_in_copy;
 use crate::node::lag::LagError;
 use crate::node::replica::is_importing;
 use crate::node_keys::{NodeKeys, NodeKeysError};
+use crate::storage::journal::base;
 use crate::storage::journal::{JournalOpenError, SignatureCheck, Survey, is_in_use};
 use crate::storage::log::{KEPT_CHECKPOINTS, LogError, newest_checkpoint};
 
@@ -165,7 +165,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let node = keys.public();
     let mut left_out = Vec::new();
     let newest = copy_other_logs(&data.join(LOG), &to.join(LOG), keys, &mut left_out)?;
-    let base = base::read(&data.join(JOURNAL)).map_err(JournalOpenError::from)?;
+    let base = base::read_own(&data.join(JOURNAL), keys)?;
     let mut tree = LogCopy::open(data, to, keys, newest, &base.base)?;
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.

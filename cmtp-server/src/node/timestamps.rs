@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cmtp_client::evidence::{TsaPriority, TsaQueue};
-use cmtp_codec::{Digest, Entry};
+use cmtp_codec::Digest;
 use cmtp_pki::Timestamp;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -61,11 +61,10 @@ impl Node {
         let (number, tree) = (journal.log(), log.checkpoint());
         let reading = spawn_blocking(move || {
             let stamped = log.stamps.latest(number)?;
-            Ok::<_, io::Error>((stamped, journal.entries(stamped, 1)?))
+            Ok::<_, io::Error>((stamped, journal.stated_time(stamped)?))
         });
         let (stamped, oldest) = reading.await??;
-        let oldest = oldest.first().and_then(Entry::from_bytes).map_or(0, |entry| entry.time);
-        self.monitor.oldest_unstamped.store(oldest, Ordering::Relaxed);
+        self.monitor.oldest_unstamped.store(oldest.unwrap_or(0), Ordering::Relaxed);
         let Some(queue) = queue.filter(|_| tree.size > stamped) else { return Ok(None) };
         // [TSP-11] A checkpoint covers every call, so it goes before the exports.
         let imprint = Digest::of(tree.note.as_bytes());

@@ -277,7 +277,8 @@ fn export(data: &Data, index: u64, output: Output) -> anyhow::Result<()> {
     // [STO-5] A stored response SHOULD include the node's key list.
     message.seal.keys = Some(keys.key_list());
     // [RCP-16] A key that may be compromised proves nothing without a proof from the log.
-    if keys.list().is_marked(&message.seal.key) {
+    let is_in_log = index >= cmtp_journal::base::read(&directory)?.base.log_start;
+    if is_in_log && keys.list().is_marked(&message.seal.key) {
         let logs = data.directory()?.join(LOG);
         let proof = marked_proof(&logs, &keys, index)?;
         message.seal.proof = proof.map(|proof| proof.to_string().into());

@@ -3,12 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use cmtp_client::archive::NodeArchive;
+use cmtp_client::archive::{ArchiveError, NodeArchive};
 use cmtp_client::audit::{AuditError, Journal, Next};
 use cmtp_codec::audit::Finding;
 use cmtp_codec::journal::{Base, Commit};
 use cmtp_codec::log::Tile;
-use cmtp_spec::KeyUse;
 
 use crate::cluster::restore::archived::unusable;
 use crate::cluster::restore::{RestoreError, at};
@@ -21,19 +20,13 @@ use crate::storage::log::{CHECKPOINT, LogDir};
 
 /// Returns the archive's base, if a journal of `size` entries ends before it.
 pub(super) fn base_after(size: u64, archive: &NodeArchive) -> Result<Option<Base>, RestoreError> {
-    let Some(base) = archive.base().map_err(AuditError::from)?.filter(|it| it.index > size) else {
-        return Ok(None);
-    };
-    // A stranger or a thief could otherwise leave out a revocation.
-    let list = archive.key_list().map_err(AuditError::from)?;
-    let is_own = list.zip(base.signed_by).is_some_and(|(list, (node, signer))| {
-        node == archive.did && list.lists(KeyUse::LAYER, &signer) && !list.is_marked(&signer)
-    });
-    if !is_own {
-        let what = "the node has not signed its object base; to restore all entries instead, delete that object";
-        return Err(unusable(archive, what));
+    match archive.base() {
+        Err(ArchiveError::Damaged { .. }) => {
+            let what = "the node has not signed its object base; to restore all entries instead, delete that object";
+            Err(unusable(archive, what))
+        }
+        base => Ok(base.map_err(AuditError::from)?.filter(|it| it.index > size)),
     }
-    Ok(Some(base))
 }
 
 /// Replaces the journal in `staging` by the archive's entries before `base`. The tiles go to the log `number`.

@@ -2,8 +2,8 @@
 //!
 //! The member collects it beside its own files, and replaces those once it has everything.
 
+use std::io;
 use std::ops::Range;
-use std::{fs, io};
 
 use bytes::Bytes;
 use cmtp_codec::journal::{Base, Commit, KeptSegment};
@@ -19,8 +19,8 @@ use crate::node::replica::import::EXPORT_BYTES;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{Differs, Export};
 use crate::storage::journal::{base, take_commit, unless_pruned};
+use crate::storage::log::LogDir;
 use crate::storage::log::edge::{TileFile, TileName};
-use crate::storage::log::{CHECKPOINT, LogDir};
 
 /// Everything that the leader has of some entries before its base.
 #[derive(Serialize, Deserialize)]
@@ -162,9 +162,7 @@ impl Replica {
             // The log starts again from the base, because the tiles of its last checkpoint may be pruned.
             let mut log = self.log.lock();
             log.take().inspect(|(_, log)| log.close());
-            for dir in fs::read_dir(self.data.join(LOG)).into_iter().flatten() {
-                let _none = fs::remove_file(dir?.path().join(CHECKPOINT));
-            }
+            LogDir::new(self.data.join(LOG).join("0")).skip_to(base)?;
             appender.replace_all(base)?;
             drop(log);
             self.rebuild_index()

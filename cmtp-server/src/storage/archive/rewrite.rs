@@ -25,11 +25,13 @@ pub(super) struct Rewriter {
     notes: Notes,
     /// The time at which it last found a frozen object.
     frozen_at: Option<Instant>,
+    /// The last part with pruned entries that the archive has lost, and the time at which it found that.
+    lost: Option<(Part, Instant)>,
 }
 
 impl Rewriter {
     pub(super) fn new(archive: NodeArchive, lease: Lease, journal: Follower) -> Self {
-        Self { archive, lease, journal, notes: Notes::default(), frozen_at: None }
+        Self { archive, lease, journal, notes: Notes::default(), frozen_at: None, lost: None }
     }
 
     /// Uploads one part with the first of `entries`, and returns the others.
@@ -64,6 +66,9 @@ impl Rewriter {
     fn replace_pruned(&mut self, part: Part, tail: &Tail) -> Result<bool, UploadError> {
         let name = part.name(Shelf::Keys);
         if !self.archive.parts(Shelf::Records, part.is_recent, part.first)?.contains(&part) {
+            if !part.is_recent {
+                self.lost = Some((part, Instant::now()));
+            }
             // The kept commits then get parts of their own.
             self.lease.check()?;
             return Ok(self.archive.keys.delete([name]).map(|()| true)?);
@@ -92,9 +97,22 @@ impl Rewriter {
         self.replace(part, tail).map(drop)
     }
 
-    /// Returns whether it has found a frozen object lately.
-    pub(super) fn has_found_frozen(&self) -> bool {
-        self.frozen_at.is_some_and(|it| it.elapsed() < LIFECYCLE_PERIOD)
+    /// Returns a warning if the storage has lost a pruned part or frozen an object lately.
+    pub(super) fn warning(&self) -> Option<String> {
+        let url = self.archive.records.url();
+        let is_recent = |at: &Instant| at.elapsed() < LIFECYCLE_PERIOD;
+        if let Some((Part { first, end, .. }, _)) = self.lost.filter(|(_, at)| is_recent(at)) {
+            return Some(format!(
+                "{url} has lost the entries {first} to {}, which the node has pruned and can't upload again; \
+                 remove any lifecycle rule that deletes objects",
+                end - 1
+            ));
+        }
+        self.frozen_at.filter(is_recent).map(|_| {
+            format!(
+                "{url} has had frozen objects in the last day, which the node uploads again; remove the lifecycle rule that moves them to a cold storage class"
+            )
+        })
     }
 
     /// Frees the memory that it needs only while parts are left to write.

@@ -188,14 +188,9 @@ impl Uploader {
         Ok(Uploaded { entries, has_more, is_whole })
     }
 
-    /// Returns a warning if the storage has frozen parts lately.
-    pub(crate) fn frozen_warning(&self) -> Option<String> {
-        self.rewriter.has_found_frozen().then(|| {
-            format!(
-                "{} has had frozen objects in the last day, which the node uploads again; remove the lifecycle rule that moves them to a cold storage class",
-                self.archive.records.url()
-            )
-        })
+    /// Returns a warning if the storage has lost or frozen parts lately.
+    pub(crate) fn storage_warning(&self) -> Option<String> {
+        self.rewriter.warning()
     }
 
     /// [ARC-5] Destroys the pending keys.

@@ -83,17 +83,26 @@ pub(crate) fn finish(dir: &Path, base: &Base) -> io::Result<()> {
     Ok(())
 }
 
+/// [PRU-1] Reads the base of the journal in `dir`, and checks that the node has signed it.
+pub(crate) fn read_own(dir: &Path, keys: &NodeKeys) -> Result<StoredBase, JournalOpenError> {
+    let stored = base::read(dir)?;
+    let is_own = |(node, signer)| node == keys.public() && keys.sealers().contains(&signer);
+    if stored.base.signed_by.map_or(!stored.is_damaged, is_own) {
+        return Ok(stored);
+    }
+    Err(JournalOpenError::of_damage(
+        dir,
+        DamagedFile { first: 0, entries: 0..0, cause: Cause::Base },
+    ))
+}
+
 /// [PRU-1] Reads the base of a journal that is being opened, and checks that its segments exist. A damaged one is
 /// replaced by its copy.
 pub(super) fn open(dir: &Path, keys: &NodeKeys) -> Result<Base, JournalOpenError> {
     let damaged = |first, entries, cause| {
         JournalOpenError::of_damage(dir, DamagedFile { first, entries, cause })
     };
-    let StoredBase { base, is_damaged } = base::read(dir)?;
-    let is_own = |(node, signer)| node == keys.public() && keys.sealers().contains(&signer);
-    if !base.signed_by.map_or(!is_damaged, is_own) {
-        return Err(damaged(0, 0..0, Cause::Base));
-    }
+    let StoredBase { base, is_damaged } = read_own(dir, keys)?;
     for kept in &base.segments {
         let id = files::id_of(kept);
         for (extension, cause, length) in [

@@ -189,7 +189,8 @@ impl JournalStore {
     /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
     /// empty if there are none yet. It ends before a pruned entry.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
-        if let Some(entries) = self.recent.lock().get(from, max) {
+        let is_complete = from >= self.base.read().index;
+        if is_complete && let Some(entries) = self.recent.lock().get(from, max) {
             return Ok(entries);
         }
         let mut entries = Vec::new();

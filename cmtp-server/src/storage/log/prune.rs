@@ -10,7 +10,7 @@ use cmtp_codec::journal::Base;
 use cmtp_codec::log::{Levels, SignedCheckpoint, Tile};
 
 use crate::storage::log::directory::{COSIGNED, LogDir};
-use crate::storage::log::{LogError, TransparencyLog};
+use crate::storage::log::{CHECKPOINT, LogError, TransparencyLog};
 
 impl TransparencyLog {
     /// Returns the tree of the first `size` entries, once its tiles are known to be intact. Blocks on the disk.
@@ -32,13 +32,7 @@ impl TransparencyLog {
         let mut pinned = self.dir.pinned_tiles()?;
         pinned.extend(path_of(known).map(Tile::path));
         for (number, dir) in self.dir.all()? {
-            let note = dir.checkpoint()?.and_then(|it| SignedCheckpoint::parse(&it).ok());
-            let size = note.map_or(u64::MAX, |it| it.untrusted().size);
-            for last in Tile::after(base.log_start.min(size)) {
-                dir.remove_before(last, Tile::path, &pinned)?;
-            }
-            let last = Tile::of_leaf(base.edge.size().min(size), 0);
-            dir.remove_before(last, Tile::bundle_path, &pinned)?;
+            dir.prune(base, &pinned)?;
             self.stamps.remove_until(number, base.log_start)?;
         }
         Ok(())
@@ -46,6 +40,26 @@ impl TransparencyLog {
 }
 
 impl LogDir {
+    /// Makes all logs start again from a `base` that is beyond their end. Their files would otherwise stay before a gap.
+    pub(crate) fn skip_to(&self, base: &Base) -> io::Result<()> {
+        let pinned = self.pinned_tiles()?;
+        for (_, dir) in self.all()? {
+            dir.prune(base, &pinned)?;
+            let _none = fs::remove_file(dir.path().join(CHECKPOINT));
+            let _none = fs::remove_dir_all(dir.path().join("tile/entries"));
+        }
+        Ok(())
+    }
+
+    fn prune(&self, base: &Base, pinned: &HashSet<String>) -> io::Result<()> {
+        let note = self.checkpoint()?.and_then(|it| SignedCheckpoint::parse(&it).ok());
+        let size = note.map_or(u64::MAX, |it| it.untrusted().size);
+        for last in Tile::after(base.log_start.min(size)) {
+            self.remove_before(last, Tile::path, pinned)?;
+        }
+        self.remove_before(Tile::of_leaf(base.edge.size().min(size), 0), Tile::bundle_path, pinned)
+    }
+
     /// Returns the full tiles that a log with this `base` has before the base's edge.
     pub(crate) fn older_tiles(
         &self,
@@ -63,6 +77,7 @@ impl LogDir {
         if base.index == 0 {
             return Ok(());
         }
+        fs::create_dir_all(self.path())?;
         let logs = self.all()?;
         for name in self.older_tiles(base)? {
             let own = self.path().join(&name);

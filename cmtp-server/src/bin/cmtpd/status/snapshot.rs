@@ -118,7 +118,8 @@ impl Snapshot {
         let changed = fs::metadata(data.join(KEYS)).and_then(|file| file.modified());
         let version = samples.by("cmtpd_build_info", "version").into_keys().next();
         let cosigned = samples.by("cmtpd_log_cosigned", "witness").into_iter();
-        let base = cmtp_journal::base::read(&data.join(JOURNAL))?.base;
+        let base =
+            cmtp_journal::base::read(&data.join(JOURNAL)).map(|it| it.base).unwrap_or_default();
         let usage = Usage::new(data, &base, &samples, now.saturating_sub(started));
         Ok(Self {
             did: keys.public().to_string(),

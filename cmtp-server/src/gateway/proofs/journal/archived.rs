@@ -157,7 +157,7 @@ fn log_at(seeker: &mut Seeker, index: u64) -> Result<u32, Missing> {
     let mut log = start.notes.iter().rev().find_map(|it| it.opened_log());
     let mut next = start.index;
     while next <= index {
-        let commit = seeker.commit(next)?.ok_or(Missing::NotArchived)?;
+        let commit = seeker.commit_from(next)?.ok_or(Missing::NotArchived)?;
         log = commit.opened_log().or(log);
         next = commit.first + commit.pieces.len() as u64;
     }

@@ -231,7 +231,11 @@ impl Commits {
 
 /// Names the calls from the time `since` on that `journal` no longer has, if there are any.
 pub(super) fn pruned_note(journal: &Journal, since: u64) -> Option<String> {
-    let until = Some(journal.base().time()).filter(|it| *it > 0 && *it >= since)?;
+    let time = match journal.archive() {
+        Some(archive) => archive.base_after_gap().ok()??.time(),
+        None => journal.base().time(),
+    };
+    let until = Some(time).filter(|it| *it > 0 && *it >= since)?;
     Some(format!("the node has pruned the expired calls up to {}", value::time(until)))
 }
 

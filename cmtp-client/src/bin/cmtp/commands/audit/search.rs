@@ -117,7 +117,8 @@ impl Search {
         // Only a directory has any, and that is the only source then.
         let damage = journals.first().map(|it| Rc::clone(&it.damage)).unwrap_or_default();
         let since = self.filter.since.unwrap_or(0);
-        let pruned = journals.first().and_then(|it| pruned_note(&it.journal, since));
+        let pruned =
+            Vec::from_iter(journals.iter().filter_map(|it| pruned_note(&it.journal, since)));
         let summary = search(&self.filter, journals, listed, &mut printer);
         // The requests before an error are still printed.
         printer.flush()?;
@@ -133,7 +134,7 @@ impl Search {
         } else if summary.is_complete && summary.unsearched.is_empty() {
             say!("cmtp: the filters could be applied to every request");
         }
-        pruned.inspect(|note| say!("cmtp: note: {note}"));
+        pruned.iter().for_each(|note| say!("cmtp: note: {note}"));
         let has_filters = !self.scan && self.source.path.join(DIRECTORY).is_dir();
         let lacks_terms = self.filter.text.is_some() && BloomQuery::of(&self.filter).is_empty();
         if has_filters && lacks_terms && started.elapsed() > SLOW_SEARCH {

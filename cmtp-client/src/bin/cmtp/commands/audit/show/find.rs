@@ -280,7 +280,7 @@ impl Collector {
                 next = later;
                 continue;
             }
-            let Some(commit) = seeker.commit(next).map_err(bucket::failure)? else { break };
+            let Some(commit) = seeker.commit_from(next).map_err(bucket::failure)? else { break };
             self.read(&commit)?;
             next = commit.first + commit.pieces.len() as u64;
         }
@@ -294,7 +294,7 @@ impl Collector {
     fn seek_last_keys(&mut self, seeker: &mut Seeker) -> Result<(), ArchiveError> {
         let Start { notes, mut index } = seeker.last_start()?;
         let mut keys = notes.iter().filter_map(|it| last_key_list(it)).next_back();
-        while let Some(commit) = seeker.commit(index)? {
+        while let Some(commit) = seeker.commit_from(index)? {
             keys = last_key_list(&commit).or(keys);
             index = commit.first + commit.pieces.len() as u64;
         }
