@@ -433,7 +433,7 @@ class Audit:
             # The checkpoint that it cites is of a log before it.
             origin, size, root = text.removesuffix("\n").split("\n")
             prefix, before = origin.rsplit("/", 1)
-            require(prefix == self.origin.rsplit("/", 1)[0] and int(before) == number - 1, "LOG-19", "cites another log than the one before")
+            require(prefix == self.origin.rsplit("/", 1)[0] and int(before) < number, "LOG-19", "cites a log that is not an earlier one")
         elif kind == "opened":
             require(self.origin in ("", text), "entry", "a log of another origin")
             self.origin = text

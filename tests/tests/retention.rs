@@ -7,6 +7,7 @@ mod damage;
 mod faults;
 mod followers;
 mod groups;
+mod pruning;
 mod search;
 
 use std::fs;
@@ -37,15 +38,18 @@ impl Scene {
 
     fn in_folder(data: &Path, retention: &str) -> Self {
         let clock = Clock::new();
-        // Unless a test says otherwise, retention follows the test's clock at once.
-        let wait = if retention.contains("clock-wait") { "" } else { "clock-wait = \"0s\"\n" };
-        let config = format!(
-            "[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n[retention]\n{wait}{retention}"
-        );
-        let node = clock.start(data, &config).unwrap();
+        let node = clock.start(data, &Self::config(retention)).unwrap();
         let mut scene = Self { node, clock, home: Home::new(), token: String::new(), _data: None };
         scene.at(0);
         scene
+    }
+
+    fn config(retention: &str) -> String {
+        // Unless a test says otherwise, retention follows the test's clock at once.
+        let wait = if retention.contains("clock-wait") { "" } else { "clock-wait = \"0s\"\n" };
+        format!(
+            "[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n[retention]\n{wait}{retention}"
+        )
     }
 
     /// Sets the clock to `hours` after the start.

@@ -50,7 +50,7 @@ impl Damaged {
         };
         (0..6).for_each(|number| call(&scene, number));
         scene.says("put ~0x001:color old");
-        scene.says("put ~0x001:color new");
+        scene.says("put ~0x001:color new-color");
         (6..14).for_each(|number| call(&scene, number));
         scene.at(3);
         let home = Home::new();
@@ -200,7 +200,7 @@ impl Damaged {
             &["401", "the token is not accepted"],
         );
         let value = self.scene.says("get ~0x001:color");
-        assert!(["new", "500"].contains(&&*value), "{value}");
+        assert!(["new-color", "500"].contains(&&*value), "{value}");
         true
     }
 
@@ -283,7 +283,7 @@ impl Damaged {
         } else {
             assert!(self.start(damage));
         }
-        assert_eq!(self.scene.says("get ~0x001:color"), "new");
+        assert_eq!(self.scene.says("get ~0x001:color"), "new-color");
         self.scene.stop();
     }
 }
@@ -415,7 +415,7 @@ async fn a_zeroed_key_does_not_pass_for_an_erased_one() {
 
     let is_value = |it: &Record| {
         let content = it.hidden.content(&it.entry.seal).unwrap_or_default();
-        it.entry.entry_type == EntryType::OUTCOME && content.windows(3).any(|it| it == b"new")
+        it.entry.entry_type == EntryType::OUTCOME && content.windows(9).any(|it| it == b"new-color")
     };
     let damage = damaged.of("keys", is_value);
     damaged.apply(&damage);

@@ -1,0 +1,192 @@
+//! The audit of a pruned journal.
+
+use std::fs;
+
+use cmtp_codec::journal::{Base, KeptSegment};
+use cmtp_codec::{PublicKey, SigningKey};
+use cmtp_tests::{Home, OutputExt, copy, files, reserve_port, until};
+use serde_json::Value;
+
+use super::{AGES, Scene};
+
+#[tokio::test]
+async fn an_audit_names_the_period_that_it_could_not_check() {
+    // [AUD-31]
+    let port = reserve_port();
+    let mut scene = Scene::new(&format!("{AGES}\n[http]\nlisten = \"127.0.0.1:{port}\""));
+    let proof = scene.save("old-echo");
+    scene.says("put ~0x001:color old-blue");
+    scene.add_entries(600);
+    scene.says("put ~0x001:color red");
+    let early = Home::new();
+    let early_audit = |scene: &Scene| {
+        let data = scene.node.data().to_str().unwrap();
+        let line = ["audit", "verify", data, "--pin", &scene.node.did, "--since", "2h"];
+        scene.clock.cmtp(&early, &line)
+    };
+    early_audit(&scene).succeeded();
+    scene.add_entries(600);
+    scene.prune_at(8).await;
+    scene.says("put ~0x001:color green");
+    let verify = |scene: &Scene, source: &str, more: &str| {
+        scene.run(format!("audit verify {source} --pin {} {more}", scene.node.did).trim_end())
+    };
+    let receipt = format!("--receipt {}", proof.display());
+    let (archive, keys) = (scene.home.file("archive"), scene.home.file("keys"));
+    scene
+        .run(&format!("audit export ~ {} --with-keys {}", archive.display(), keys.display()))
+        .succeeded();
+    let url = format!("http://127.0.0.1:{port}/log/0 --key-list {}/key-list", archive.display());
+    let first_bundle = scene.node.data().join("log/0/tile/entries/000");
+    until("the bundles are gone", async || !first_bundle.exists()).await;
+    for source in [
+        format!("~ --decide --policies journal {receipt}"),
+        format!("~ --log-only {receipt}"),
+        format!("{} {receipt}", archive.display()),
+        format!("{} --keys {} --decide {receipt}", archive.display(), keys.display()),
+        url,
+    ] {
+        // An operator who has pruned too much gets no `sound`, however often the audit runs.
+        for since in ["", "", "--since 20h"] {
+            let text = verify(&scene, &source, since).exited(5).out();
+            assert!(
+                text.starts_with("consistent") && text.contains("not checked: the period up to"),
+                "{source}: {text}"
+            );
+        }
+        let text = verify(&scene, &source, "--since 2h").succeeded().out();
+        assert!(
+            text.starts_with("sound") && text.contains("not checked: the period up to"),
+            "{source}: {text}"
+        );
+        assert_eq!(text.contains("receipts: 1 found in the log"), source.contains("--receipt"));
+    }
+    let report = scene.home.file("report");
+    verify(&scene, "~", &format!("--report {}", report.display())).exited(5);
+    let line = format!("\npruned {} {}\n", scene.base().index, scene.base().time());
+    assert!(fs::read_to_string(report).unwrap().contains(&line));
+    let searched = scene.run("audit search ~ --text red");
+    searched.succeeded();
+    assert!(
+        searched.out().contains("color")
+            && searched.err().contains("has pruned the expired calls up to")
+    );
+    assert!(scene.run("audit show ~ 300").exited(2).err().contains("has pruned"));
+
+    // Without the hashes, neither a receipt nor an old checkpoint can be compared.
+    scene.at(24 * 4);
+    until("the hashes are gone", async || !scene.node.data().join("log/0/tile/0/000").exists())
+        .await;
+    let audit = verify(&scene, "~", &format!("--since 2h --json {receipt}"));
+    let audit: Value = serde_json::from_slice(&audit.exited(5).stdout).unwrap();
+    assert_eq!(audit["unchecked_receipts"][0]["kind"], "pruned", "{audit}");
+    assert!(early_audit(&scene).exited(5).out().contains("continues your earlier checkpoints"));
+    early_audit(&scene).succeeded();
+}
+
+#[tokio::test]
+async fn a_forged_base_or_a_missing_commit_is_rejected() {
+    // [PRU-1]
+    let mut scene = Scene::new(AGES);
+    scene.says("put ~0x001:color red");
+    scene.add_entries(600);
+    scene.prune_at(8).await;
+    scene.stop();
+    let (journal, intact) = (scene.journal(), scene.home.file("intact"));
+    copy(&journal, &intact);
+    let base = scene.base();
+    let node: PublicKey = scene.node.did.parse().unwrap();
+    let kept =
+        |extension: &str| journal.join(format!("kept-{}.{extension}", base.segments[0].number));
+    let set_base = |file: String| {
+        for name in ["base", "00000000000000000000.wal"] {
+            fs::write(journal.join(name), &file).unwrap();
+        }
+    };
+    let file = fs::read_to_string(journal.join("base")).unwrap();
+    let cut = |extension: &str| {
+        let bytes = fs::read(kept(extension)).unwrap();
+        fs::write(kept(extension), &bytes[..bytes.len() / 2]).unwrap();
+    };
+    let keys = fs::read_to_string(scene.node.data().join("online.keys")).unwrap();
+    let seed = keys.lines().find_map(|it| it.strip_prefix("layer ")).unwrap();
+    let seed = data_encoding::HEXLOWER.decode(&seed.as_bytes()[..64]).unwrap();
+    let layer_key = SigningKey::from_seed(&seed.try_into().unwrap()).unwrap();
+    let longer = KeptSegment::new(base.segments[0].number, [0..base.index]).unwrap();
+    let cases: [(&str, &dyn Fn()); 7] = [
+        ("another key", &|| set_base(base.sign(&node, &SigningKey::from_seed(&[7; 32]).unwrap()))),
+        ("an edit", &|| set_base(file.replace("\nlog-start 0\n", "\nlog-start 256\n"))),
+        ("no base", &|| {
+            ["base", "00000000000000000000.wal"]
+                .iter()
+                .for_each(|it| fs::remove_file(journal.join(it)).unwrap());
+        }),
+        ("more entries", &|| {
+            set_base(
+                Base { segments: vec![longer.clone()], ..base.clone() }.sign(&node, &layer_key),
+            );
+        }),
+        ("no records", &|| fs::remove_file(kept("records")).unwrap()),
+        ("no entries", &|| fs::remove_file(kept("entries")).unwrap()),
+        ("fewer keys", &|| cut("keys")),
+    ];
+    for (name, forge) in cases {
+        forge();
+        let audit = scene.audit(scene.node.data(), &["--since", "2h"]);
+        assert_eq!(audit["verdict"], "invalid", "{name}: {audit}");
+        let kept_files = || files(&journal, &["entries", "records", "keys"]);
+        let before = kept_files();
+        assert!(scene.clock.start(scene.node.data(), &Scene::config(AGES)).is_none(), "{name}");
+        assert_eq!(kept_files(), before, "{name}");
+        let target = scene.home.file("restored");
+        let restore = ["restore", scene.node.data().to_str().unwrap()];
+        let restored = cmtp_tests::Node::stopped(&target).cmtpd(&restore);
+        assert!(
+            !restored.status.success() || restored.out().contains("keys is damaged"),
+            "{name}: {restored:?}"
+        );
+        fs::remove_dir_all(&journal).unwrap();
+        copy(&intact, &journal);
+    }
+    let mut later = base.clone();
+    later.times.last_mut().unwrap().1 += 1;
+    set_base(later.sign(&node, &layer_key));
+    assert!(scene.audit(scene.node.data(), &[]).to_string().contains("states another time"));
+    set_base(file);
+    scene.node.restart();
+    assert_eq!(scene.says("get ~0x001:color"), "red");
+}
+
+#[tokio::test]
+async fn pruning_does_not_hide_the_loss_of_a_restore() {
+    // [AUD-23] [AUD-31]
+    let port = reserve_port();
+    let mut scene = Scene::new(&format!("{AGES}\n[http]\nlisten = \"127.0.0.1:{port}\""));
+    let (backup, archive) = (scene.home.file("backup"), scene.home.file("archive"));
+    scene.cmtpd(&format!("backup {}", backup.display()));
+    scene.run(&format!("audit export ~ {}", archive.display())).succeeded();
+    let verify = |scene: &Scene, log: &str| {
+        let source = format!("http://127.0.0.1:{port}/log/{log}");
+        let trust = format!("--pin {} --key-list {}/key-list", scene.node.did, archive.display());
+        scene.run(&format!("audit verify {source} {trust} --since 2h"))
+    };
+    scene.add_entries(1_000);
+    until("the log has them", async || scene.node.checkpoint().untrusted().size > 1_000).await;
+    verify(&scene, "0").succeeded();
+    scene.node.kill();
+    scene.cmtpd(&format!("restore {}", backup.display()));
+    scene.node.restart();
+    let other = Home::new();
+    let token = scene.cmtpd(&format!("grant --to {} --scope 0xS:**", other.did));
+    while scene.length() < 300 {
+        for _ in 0..20 {
+            other.cmtp(["call", &scene.node.url("0xS:echo"), "--token", &token]).succeeded();
+        }
+    }
+    scene.prune_at(8).await;
+    let log = scene.base().logs.last().unwrap().1.to_string();
+    let first_bundle = scene.node.data().join(format!("log/{log}/tile/entries/000"));
+    until("the bundles are gone", async || !first_bundle.exists()).await;
+    let text = verify(&scene, &log).out();
+    assert!(text.starts_with("invalid") && text.contains("restore"), "{text}");
+}
