@@ -56,7 +56,14 @@ impl Repair {
         for missing in std::mem::take(&mut faults.missing) {
             match missing {
                 Missing::Entries(it) => {
-                    faults.missing.extend(base.stored(it).map(Missing::Entries))
+                    let kept = Vec::from_iter(base.stored(it.clone()));
+                    // An older gap lacks no kept commit any more.
+                    if !kept.is_empty()
+                        && kept.iter().map(|it| it.end - it.start).sum::<u64>() < it.end - it.start
+                    {
+                        rewriter.set_lost(it.start..it.end.min(base.index));
+                    }
+                    faults.missing.extend(kept.into_iter().map(Missing::Entries));
                 }
                 Missing::Half(_) => faults.missing.push(missing),
             }

@@ -25,8 +25,8 @@ pub(super) struct Rewriter {
     notes: Notes,
     /// The time at which it last found a frozen object.
     frozen_at: Option<Instant>,
-    /// The last part with pruned entries that the archive has lost, and the time at which it found that.
-    lost: Option<(Part, Instant)>,
+    /// The last pruned entries that the archive has lost or frozen, and the time at which it found that.
+    lost: Option<(Range<u64>, Instant)>,
 }
 
 impl Rewriter {
@@ -67,7 +67,7 @@ impl Rewriter {
         let name = part.name(Shelf::Keys);
         if !self.archive.parts(Shelf::Records, part.is_recent, part.first)?.contains(&part) {
             if !part.is_recent {
-                self.lost = Some((part, Instant::now()));
+                self.set_lost(part.first..part.end);
             }
             // The kept commits then get parts of their own.
             self.lease.check()?;
@@ -94,17 +94,26 @@ impl Rewriter {
     /// Like [`Rewriter::replace`], for a part with a frozen object.
     pub(super) fn replace_frozen(&mut self, part: Part, tail: &Tail) -> Result<(), UploadError> {
         self.frozen_at = Some(Instant::now());
-        self.replace(part, tail).map(drop)
+        if !self.replace(part, tail)? && part.first < self.journal.base().index {
+            self.set_lost(part.first..part.end);
+        }
+        Ok(())
+    }
+
+    /// Records that the archive no longer serves `entries`, some of which are pruned.
+    pub(super) fn set_lost(&mut self, entries: Range<u64>) {
+        self.lost = Some((entries, Instant::now()));
     }
 
     /// Returns a warning if the storage has lost a pruned part or frozen an object lately.
     pub(super) fn warning(&self) -> Option<String> {
         let url = self.archive.records.url();
         let is_recent = |at: &Instant| at.elapsed() < LIFECYCLE_PERIOD;
-        if let Some((Part { first, end, .. }, _)) = self.lost.filter(|(_, at)| is_recent(at)) {
+        if let Some((Range { start, end }, _)) = self.lost.as_ref().filter(|(_, at)| is_recent(at))
+        {
             return Some(format!(
-                "{url} has lost the entries {first} to {}, which the node has pruned and can't upload again; \
-                 remove any lifecycle rule that deletes objects",
+                "{url} has lost the entries {start} to {}, which the node has pruned and can't upload again; \
+                 remove any lifecycle rule that deletes or freezes objects, and restore frozen ones",
                 end - 1
             ));
         }

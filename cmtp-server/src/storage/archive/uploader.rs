@@ -165,10 +165,7 @@ impl Uploader {
         // [PRU-9] An archive that lacks pruned entries needs it before its first checkpoint.
         if let Some((base, _)) = self.next_base.as_ref().filter(|it| is_whole && it.1 <= tree.size)
         {
-            self.lease.check()?;
-            self.archive
-                .records
-                .put(base::NAME, base.sign(&self.archive.did, self.keys.layer_key()))?;
+            self.write_base(base)?;
             self.base = Arc::clone(base);
             self.next_base = None;
         }
@@ -306,7 +303,20 @@ impl Uploader {
             progress.published.1 = u64::MAX;
         }
         let own = OwnEntries { journal: &self.journal, size: progress.tail.end() };
-        self.repair.step(&self.archive, &progress.tail, own, &mut self.rewriter)
+        let repaired = self.repair.step(&self.archive, &progress.tail, own, &mut self.rewriter)?;
+        if self.base.index > 0
+            && repaired != Repaired::Missing
+            && readable(&self.archive.base())?.is_none_or(|it| it.index < self.base.index)
+        {
+            self.write_base(&self.base)?;
+        }
+        Ok(repaired)
+    }
+
+    fn write_base(&self, base: &Base) -> Result<(), UploadError> {
+        self.lease.check()?;
+        let file = base.sign(&self.archive.did, self.keys.layer_key());
+        Ok(self.archive.records.put(base::NAME, file).map(drop)?)
     }
 
     fn record_keys_place(&self) -> Result<(), UploadError> {

@@ -84,7 +84,7 @@ impl ArchivedSummaries {
         let mut builder = SummaryBuilder::new(range.start);
         let mut next = range.start;
         while next < range.end {
-            let commit = self.commit(next)?;
+            let commit = self.commit_from(next)?;
             let records = (commit.first..).zip(&commit.pieces);
             records
                 .filter(|it| (next..range.end).contains(&it.0))
@@ -114,8 +114,30 @@ impl ArchivedSummaries {
         // [ARC-3] A merged part exists before the recent ones go, so this order misses neither.
         match self.recent_part_of(index)? {
             Some(part) => Ok(part),
-            None => self.archive.merged_part_of(index)?.ok_or_else(|| self.missing()),
+            None => match self.archive.merged_part_of(index)? {
+                Some(part) => Ok(part),
+                None => self.gap_of(index)?.ok_or_else(|| self.missing()),
+            },
         }
+    }
+
+    /// Like [`Self::commit`], but returns the next kept commit if the archive lacks a pruned one.
+    fn commit_from(&mut self, index: u64) -> Result<Arc<Commit>, ArchiveError> {
+        match self.commit(index) {
+            Err(error @ ArchiveError::Damaged { .. }) => {
+                self.commit(self.gap_of(index)?.ok_or(error)?.end)
+            }
+            commit => commit,
+        }
+    }
+
+    /// [PRU-9] Returns the pruned entries around `index`, which take the place of a missing part.
+    fn gap_of(&self, index: u64) -> Result<Option<Part>, ArchiveError> {
+        Ok(self.archive.base()?.filter(|it| it.is_pruned(index)).map(|base| Part {
+            first: base.stored_before(index).map_or(0, |it| it.end),
+            end: base.stored_from(index).start,
+            is_recent: false,
+        }))
     }
 
     /// A stray object may have the name of a part, so this reads it.
@@ -132,8 +154,8 @@ impl ArchivedSummaries {
     }
 
     fn time_of(&mut self, index: u64) -> Result<u64, ArchiveError> {
-        let commit = self.commit(index)?;
-        Ok(commit.pieces[(index - commit.first) as usize].entry.time)
+        let commit = self.commit_from(index)?;
+        Ok(commit.pieces[index.saturating_sub(commit.first) as usize].entry.time)
     }
 
     fn known(&mut self) -> Result<&mut Known, ArchiveError> {

@@ -45,6 +45,8 @@ struct Search {
     link: Link,
     /// The message's first entry, once it is known.
     begin: Option<u64>,
+    /// Whether the linked entry was found with its key.
+    has_content: bool,
     /// The first entry that has not been searched.
     next: u64,
 }
@@ -77,7 +79,13 @@ pub(super) async fn open(fleet: &Membership, number: u32, query: Query) -> Resul
         origin: query.reader.is_none().then(|| log_origin(&listed.did, query.link.log)),
         found: VecDeque::new(),
     };
-    let mut search = Search { records, link: query.link, begin: None, next: query.link.index };
+    let mut search = Search {
+        records,
+        link: query.link,
+        begin: None,
+        has_content: false,
+        next: query.link.index,
+    };
     let is_final = listed.state != NodeState::Active;
     let is_open = loop {
         // One download at a time, so that others get their turn, and a client that leaves ends the search.
@@ -179,16 +187,23 @@ impl Search {
             let index = self.next;
             // [FLT-6] A thief may have written the rest.
             let is_trusted = seeker.archive().revoked().is_none_or(|it| index < it.size());
-            let Some(commit) = is_trusted.then(|| seeker.commit(index)).transpose()?.flatten()
+            let Some(commit) = is_trusted.then(|| seeker.commit_from(index)).transpose()?.flatten()
             else {
                 return Ok(EndOf::Archive);
             };
-            let Record { entry, begin, .. } = commit.pieces[(index - commit.first) as usize];
+            if commit.first > index {
+                // [PRU-6] A message that has not expired has all its entries.
+                self.next = commit.first;
+                return if self.has_content { Ok(EndOf::Download) } else { Err(Missing::Erased) };
+            }
+            let Record { entry, begin, ref hidden, .. } =
+                commit.pieces[(index - commit.first) as usize];
             if self.begin.is_none() {
                 if !entry.is_of_message() || entry.message_id != self.link.id {
                     return Err(Missing::Lost);
                 }
                 self.begin = Some(begin);
+                self.has_content = hidden.keys.has_content();
                 self.records.found.extend((begin != index).then_some(begin));
             }
             self.next += 1;
