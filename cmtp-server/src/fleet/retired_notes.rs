@@ -9,6 +9,7 @@ use std::time::Instant;
 use cmtp_client::archive::{ArchiveError, NodeArchive, PartReader, Shelf};
 use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::RosterNode;
+use cmtp_codec::journal::Base;
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::listed_tree::ListedTree;
@@ -93,7 +94,9 @@ impl Fleet {
                     notes.has_gap |= !std::mem::take(reading).failed.is_empty();
                     return Ok(RetiredNotes { end: Some(end), ..notes });
                 };
-                notes.has_gap |= next < listed.size();
+                // [PRU-2] No note is ever pruned.
+                let is_pruned = |base: Base| base.stored_from(next).start >= found;
+                notes.has_gap |= next < listed.size() && !archive.base_after_gap()?.is_some_and(is_pruned);
                 next = found;
                 continue;
             }
