@@ -242,6 +242,15 @@ class OneNode(Pruning):
         self.restore()
         self.assert_restored()
 
+    def test_the_bucket_loses_a_whole_part_and_the_base(self):
+        # [PRU-9] [ARC-11] [AUD-31]
+        self.archive_and_prune()
+        records = self.objects("records", "records")[0]
+        self.remove(self.base, records, keys_path(records))
+        until("the archive has the kept commits", lambda: self.audit(code=None).returncode == 5)
+        until("health warns", lambda: "has lost the entries" in self.node.health())
+        self.assert_consistent()
+
     def test_a_forged_base_is_not_used(self):
         # [PRU-1] [PRU-9]
         self.prune_and_archive()
@@ -267,6 +276,24 @@ class OneNode(Pruning):
         self.assertIn("has not signed its object base", self.node.cmtpd("restore", self.backup, "--root", self.root, code=1).stderr)
         self.storage.request("PUT", self.base, base.encode())
         self.assert_consistent()
+
+
+class ColdStorage(Pruning):
+    def setUp(self):
+        self.storage = Imitation()
+        self.addCleanup(self.storage.close)
+        super().setUp()
+
+    def test_frozen_records_before_the_base_stay(self):
+        # [PRU-9]
+        self.archive_and_prune()
+        records = self.objects("records", "records")[0]
+        self.storage.freeze(records)
+        until("health warns", lambda: "can't upload again" in self.node.health())
+        self.erase_secret()
+        self.storage.freeze(records, "STANDARD")
+        self.assertEqual([self.texts(it) for it in ("an erased value", "a current value")], [0, 1])
+        self.assert_complete()
 
 
 class TimestampAuthority(http.server.BaseHTTPRequestHandler):
@@ -449,7 +476,6 @@ class InAFleet(Console):
         self.assertEqual([first.get(it, again).status for it in self.links[::2]], [410, 410])
         self.assertEqual([first.get(it, self.bob).status for it in (self.old[1], self.links[3])], [410, 200])
         self.assertEqual(len(self.calls([first], user="api_key/bob", method="POST")), 2)
-        self.wait_for_problems()
 
     def test_the_job_the_audit_and_the_console_work_after_pruning(self):
         # [PRU-6] [PRU-7] [PRU-9]
@@ -458,5 +484,19 @@ class InAFleet(Console):
         self.wait_for_problems()
         self.assert_served()
         self.retire_and_erase()
+        self.wait_for_problems()
         report = self.audit().stdout
         self.assertTrue(report.startswith("sound") and UNCHECKED_PERIOD not in report, report)
+
+    def test_pruned_nodes_refill_an_emptied_bucket(self):
+        # [PRU-6] [PRU-9] [ARC-11] [AUD-31]
+        self.prune()
+        self.empty("records")
+        for node in self.nodes:
+            node.line.mend()
+        until("the archive is whole again", lambda: self.maintain(code=None) and self.audit("--since", "2h", code=None).returncode == 0)
+        self.call_and_list()
+        self.assert_served()
+        self.retire_and_erase()
+        self.assertIn(UNCHECKED_PERIOD, self.audit(code=5).stdout)
+        self.audit("--since", "2h")
