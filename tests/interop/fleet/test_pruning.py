@@ -476,6 +476,7 @@ class InAFleet(Console):
         self.assertEqual([first.get(it, again).status for it in self.links[::2]], [410, 410])
         self.assertEqual([first.get(it, self.bob).status for it in (self.old[1], self.links[3])], [410, 200])
         self.assertEqual(len(self.calls([first], user="api_key/bob", method="POST")), 2)
+        self.wait_for_problems()
 
     def test_the_job_the_audit_and_the_console_work_after_pruning(self):
         # [PRU-6] [PRU-7] [PRU-9]
@@ -484,7 +485,6 @@ class InAFleet(Console):
         self.wait_for_problems()
         self.assert_served()
         self.retire_and_erase()
-        self.wait_for_problems()
         report = self.audit().stdout
         self.assertTrue(report.startswith("sound") and UNCHECKED_PERIOD not in report, report)
 
