@@ -37,11 +37,11 @@ https_released() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --ignored
 }
 
-long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, and destroys a filter by an erasure"
+long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, destroys a filter by an erasure, and refuses a pruned journal"
 nats_released() {
     tests/install python released-console
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: api::https::console::filters:: --ignored
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: api::https::console::filters:: compat:: --ignored
 }
 
 long_suite https-proxies "clients and a node with Squid as the only way out, and a node behind nginx, Caddy, HAProxy and Varnish; as root"
@@ -233,6 +233,13 @@ mesh_soak() {
 long_suite failover "1,000 seeds of the cluster simulation, and 100 leader kills with real processes"
 failover() {
     CMTP_SEEDS=1000 tests/run --rounds 100 invariants_hold_under_random_faults cluster::faults
+}
+
+long_suite years "three years of pruning on a volume of 64 MiB, with kills and a restore: disk, files and memory level off; as root"
+years() {
+    tests/install python system released-console
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" tests/interop/fleet/run years.py 9>&-
 }
 
 long_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
