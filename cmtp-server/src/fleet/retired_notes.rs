@@ -96,7 +96,8 @@ impl Fleet {
                 };
                 // [PRU-2] No note is ever pruned.
                 let is_pruned = |base: Base| base.stored_from(next).start >= found;
-                notes.has_gap |= next < listed.size() && !archive.base_after_gap()?.is_some_and(is_pruned);
+                notes.has_gap |=
+                    next < listed.size() && !archive.base_after_gap()?.is_some_and(is_pruned);
                 next = found;
                 continue;
             }
