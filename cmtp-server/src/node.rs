@@ -206,7 +206,11 @@ impl Node {
             Retention::new(Arc::clone(&ledger.journal), Arc::clone(log), interval, state);
         let rules = || {
             let config = &self.pipeline.live().config;
-            Rules { settings: config.retention, clock_wait: config.retention_clock_wait }
+            Rules {
+                settings: config.retention,
+                clock_wait: config.retention_clock_wait,
+                is_pruning: config.retention_log_age.is_some(),
+            }
         };
         retention.keep(rules, |warning| self.set_warning(WarningSubject::Retention, warning)).await;
     }

@@ -23,7 +23,9 @@ use crate::node_keys::keyed_hash;
 use crate::share::holders::Holders;
 use crate::storage::index::{Index, Row};
 use crate::storage::writes::rows::WriteRecord;
-pub(crate) use crate::storage::writes::rows::{forgotten, forgotten_row, id_of, rows, unfinished};
+pub(crate) use crate::storage::writes::rows::{
+    forgotten, forgotten_row, id_of, is_renewal, rows, unfinished,
+};
 
 /// The identity of a write: its caller and its message id.
 type WriteId = (PublicKey, [u8; 16]);

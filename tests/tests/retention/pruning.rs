@@ -9,8 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use cmtp_codec::journal::{Base, Hidden};
-use cmtp_spec::EntryType;
+use cmtp_codec::journal::{Base, Hidden, Record};
+use cmtp_spec::{EntryType, Opcode};
 use cmtp_tests::witness::Witness;
 use cmtp_tests::{Home, Node, OutputExt, binary, files, until};
 use serde_json::Value;
@@ -213,6 +213,48 @@ async fn expired_entries_leave_and_the_state_stays() {
     scene.prune_at(16).await;
     assert_ne!(scene.base().segments[0], before[0]);
     scene.is_sound_lately();
+}
+
+#[tokio::test]
+async fn a_session_outlives_its_pruned_renewals() {
+    // [RET-3] [PRU-2]
+    for (ages, kept) in [(AGES, 1), ("age = \"3h\"", 2)] {
+        let mut scene = Scene::new(ages);
+        let user = Home::new();
+        let call = |scene: &Scene| {
+            scene
+                .clock
+                .cmtp(&user, &["call", &scene.node.url("0xS:echo"), "-d", "old-echo"])
+                .succeeded();
+        };
+        scene.add_entries(1);
+        let start = scene.length();
+        scene.clock.cmtp(&user, &["login", &scene.node.url(""), "--yes"]).succeeded();
+        scene.at(1);
+        call(&scene);
+        let writes = |scene: &Scene| {
+            let is_write = |it: &Record| it.entry.opcode == Opcode::IW && it.begin >= start;
+            scene.pieces().into_iter().filter(is_write).map(|it| it.hidden.keys.has_content())
+        };
+        assert_eq!(writes(&scene).count(), 2);
+        scene.add_entries(600);
+        match kept {
+            1 => scene.prune_at(9).await,
+            _ => {
+                scene.at(9);
+                scene.loses("old-echo").await;
+            }
+        }
+        until("the renewal is gone", async || writes(&scene).count() == kept).await;
+        assert!(writes(&scene).all(|has_content| has_content));
+        scene.stop();
+        fs::remove_file(scene.node.data().join("index")).unwrap();
+        scene.node.restart();
+        call(&scene);
+        scene.stop();
+        let audit = scene.audit(scene.node.data(), &["--since", "2h"]);
+        assert_eq!(audit["verdict"], "sound", "{audit}");
+    }
 }
 
 #[tokio::test]

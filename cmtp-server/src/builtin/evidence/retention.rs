@@ -51,6 +51,8 @@ pub(crate) struct Rules {
     pub(crate) settings: RetentionSettings,
     /// Time for which the clock must run steadily before retention follows a forward jump.
     pub(crate) clock_wait: Duration,
+    /// Whether `retention.log-age` is set.
+    pub(crate) is_pruning: bool,
 }
 
 impl Retention {
@@ -77,7 +79,7 @@ impl Retention {
         let (mut last, mut steady) = (None, start_clock(&self.journal, rules().clock_wait).await);
         let mut failure = None;
         loop {
-            let (Rules { settings, clock_wait }, reading) = (rules(), read_clocks());
+            let (Rules { settings, clock_wait, is_pruning }, reading) = (rules(), read_clocks());
             // [RET-6] One wrong reading of the clock must not destroy anything.
             let (now, started) = (steady.advance(reading, clock_wait), reading.monotonic);
             let is_on = settings != RetentionSettings::default();
@@ -89,7 +91,7 @@ impl Retention {
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
             if is_due && is_on {
                 let swept = tokio::select! {
-                    swept = self.sweep(settings, now) => swept,
+                    swept = self.sweep(settings, is_pruning, now) => swept,
                     never = warn_if_overdue(&report) => match never {},
                 };
                 failure = match swept {
@@ -116,10 +118,11 @@ impl Retention {
     async fn sweep(
         &mut self,
         settings: RetentionSettings,
+        is_pruning: bool,
         now: u64,
     ) -> Result<Option<String>, RetentionError> {
         let _upkeep = self.journal.lock_upkeep().await;
-        let mut sweep = Sweep::new(self.state.clone(), settings, now);
+        let mut sweep = Sweep::new(self.state.clone(), settings, is_pruning, now);
         let until = sweep.until();
         let files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
         for first in files {

@@ -81,7 +81,8 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
     })
 }
 
-fn is_renewal(piece: &Record) -> bool {
+/// Returns whether `piece` is of a request that renews a session's token, and can be read.
+pub(crate) fn is_renewal(piece: &Record) -> bool {
     let target = || {
         let links = read_links(piece.hidden.content(&piece.entry.seal)?, 0).ok()?;
         SessionTarget::of(links.first()?.layer()?.text(FieldIndex::TARGET)?)

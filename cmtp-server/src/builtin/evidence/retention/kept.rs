@@ -84,6 +84,10 @@ pub(super) fn is_permanent(entry: &Entry) -> bool {
 
 /// Retention decides by destroying keys, so this only has to add the entries that matter without theirs.
 fn is_needed(index: &Index, at: u64, piece: &Record, is_destroyed: bool) -> io::Result<bool> {
+    if piece.entry.is_of_message() && piece.entry.opcode == Opcode::IW {
+        // Nothing is derived from an expired renewal, or from a forgotten login.
+        return Ok(!is_destroyed);
+    }
     if is_permanent(&piece.entry) {
         // These only count rejections, and strangers can cause one a minute.
         return Ok(piece.entry.entry_type != EntryType::SUMMARY);

@@ -30,6 +30,8 @@ use crate::storage::writes;
 pub(super) struct Sweep {
     state: State,
     settings: RetentionSettings,
+    /// Whether the renewals of sessions' tokens expire too.
+    is_pruning: bool,
     now: u64,
     /// Entries and sizes of the messages whose end has not been read yet, keyed by first entry.
     open: HashMap<u64, Vec<(u64, usize)>>,
@@ -70,10 +72,28 @@ pub(super) struct Due {
 }
 
 impl Sweep {
-    pub(super) fn new(state: State, settings: RetentionSettings, now: u64) -> Self {
+    pub(super) fn new(
+        state: State,
+        settings: RetentionSettings,
+        is_pruning: bool,
+        now: u64,
+    ) -> Self {
         let (open, outdated, pieces, last, due, space) = Default::default();
         let damage = Damage::default();
-        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, space, damage }
+        Self {
+            state,
+            settings,
+            is_pruning,
+            now,
+            open,
+            outdated,
+            pieces,
+            bytes: 0,
+            last,
+            due,
+            space,
+            damage,
+        }
     }
 
     /// Returns the time of the newest entry that may expire.
@@ -128,7 +148,11 @@ impl Sweep {
 
     fn commit(&mut self, commit: &Commit) -> Result<(), RetentionError> {
         let pieces = (commit.first..).zip(&commit.pieces);
-        for (at, piece) in pieces.filter(|(_, piece)| !is_permanent(&piece.entry)) {
+        // [RET-3] No state depends on a renewal, and an active session has one every few minutes.
+        let is_pruning = self.is_pruning;
+        let may_expire =
+            |it: &Record| !is_permanent(&it.entry) || is_pruning && writes::is_renewal(it);
+        for (at, piece) in pieces.filter(|(_, piece)| may_expire(piece)) {
             // The note of an erased group write is permanent, so every sweep must revisit this file.
             if self.erased_progress(at, piece)? {
                 self.space.add(at, 1);
