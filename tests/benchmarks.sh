@@ -119,6 +119,14 @@ inline_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite callers "the HTTPS listener with a thousand callers, beside one caller and beside Caddy"
+callers() {
+    tests/install system gateways
+    cargo build --release --workspace --locked --bins
+    go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
+    python3 -B tests/bench/callers.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/gateways/bin" "$CARGO_TARGET_DIR/callers"
+}
+
 named_suite call-cost "the instructions, allocations, system calls and commits of one call through the HTTPS listener"
 call_cost() {
     tests/install call-cost

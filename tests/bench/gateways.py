@@ -93,6 +93,7 @@ def start_caddy(servers: Servers, service: str, program: Path) -> Gateway:
         reverse_proxy {service} {{
             transport http {{
                 keepalive_idle_conns_per_host 128
+                {"tls_insecure_skip_verify" if service.startswith("https:") else ""}
             }}
         }}
     }}
@@ -119,8 +120,11 @@ def start_traefik(servers: Servers, service: str, program: Path) -> Gateway:
     return Gateway("Traefik", address, servers.start("traefik", address, program, *options))
 
 
-def start_node(servers: Servers, service: str, settings: str = "", wrapper: Sequence[str] = ()) -> tuple[Gateway, str]:
-    """Returns the node, and an API key. Only the limits of that one user are raised."""
+def start_node(
+    servers: Servers, service: str, settings: str = "", wrapper: Sequence[str] = (), route: str = ""
+) -> tuple[Gateway, str]:
+    """Returns the node, and an API key. Only the limits of users are raised. `service` is a URL or an address."""
+    url = service if "://" in service else f"http://{service}"
     address, config, data = free_address(), servers.folder / "cmtpd.toml", servers.folder / "node"
     monitoring = free_address()
     config.write_text(f"""
@@ -128,7 +132,7 @@ def start_node(servers: Servers, service: str, settings: str = "", wrapper: Sequ
         http.listen = "{monitoring}"
         data = "{data}"
         limits.address-journal-max = {1 << 40}
-        route = [{{ api = "bench", to = "http://{service}", public = ["localhost"] }}]
+        route = [{{ api = "bench", to = "{url}", public = ["localhost"]{route} }}]
         {settings}
         [https]
         listen = "{address}"
@@ -141,8 +145,11 @@ def start_node(servers: Servers, service: str, settings: str = "", wrapper: Sequ
     process = servers.start("node", address, *wrapper, servers.cmtpd, "serve", "--config", config)
     # The port opens before the node is ready.
     retry(lambda: fetch(f"http://{monitoring}/healthz"))
-    key = run(servers.cmtpd, "api-key", "add", "bench", "--config", config).strip()
-    return Gateway("cmtpd", address, process, f"http://{monitoring}/metrics"), key
+    return Gateway("cmtpd", address, process, f"http://{monitoring}/metrics"), add_key(servers, "bench")
+
+
+def add_key(servers: Servers, name: str) -> str:
+    return run(servers.cmtpd, "api-key", "add", name, "--config", servers.folder / "cmtpd.toml").strip()
 
 
 def make_cases(folder: Path) -> list[Case]:

@@ -1,0 +1,104 @@
+"""Measures the HTTPS listener with a thousand callers, beside itself with one caller, and beside Caddy.
+
+Each caller has its own API key. The paths vary, bodies have 2 kB of JSON, and the console is on.
+"""
+
+import argparse
+import re
+import signal
+import statistics
+import sys
+import tempfile
+from collections import defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster import free_address
+from door import Servers, run
+from gateways import Gateway, add_key, start_caddy, start_node
+
+CALLERS = 1000
+UPSTREAMS = {"HTTP": ("http", ""), "TLS": ("https", ""), "TLS, `keepalive = true`": ("https", ", keepalive = true")}
+
+
+@dataclass
+class Result:
+    rate: float
+    connections: float
+    handshakes: float
+
+
+@dataclass
+class Load:
+    program: Path
+    cert: Path
+    api: str
+    seconds: float
+
+    def counts(self) -> list[int]:
+        return [int(it) for it in run("curl", "--silent", "--fail", "--insecure", f"{self.api}/counts").split()]
+
+    def measure(self, gateway: Gateway, method: str, keys: list[str]) -> Result:
+        before = self.counts()
+        options = [f"-gateway={gateway.address}", f"-cert={self.cert}", f"-method={method}"]
+        calls = int(run(self.program, *options, f"-duration={self.seconds}s", *keys))
+        connections, handshakes = ((new - old - 1) / calls for old, new in zip(before, self.counts(), strict=True))
+        return Result(calls / self.seconds, connections, max(handshakes, 0))
+
+
+def print_row(name: str, results: dict[str, list[Result]]) -> None:
+    many = results["many"]
+
+    def ratio(other: str) -> float:
+        return statistics.median(own.rate / it.rate for own, it in zip(many, results[other], strict=True))
+
+    print(
+        f"| {name} | {statistics.median(it.rate for it in many):,.0f} | {ratio('one'):.2f} | {ratio('Caddy'):.2f}"
+        f" | {statistics.median(it.connections for it in many):.2f}"
+        f" | {statistics.median(it.handshakes for it in many):.2f} |",
+        flush=True,
+    )
+
+
+def compare(options: argparse.Namespace, folder: Path, upstream: str) -> None:
+    scheme, route = UPSTREAMS[upstream]
+    with Servers(folder, options.binaries.resolve() / "cmtpd", "nginx") as servers:
+        address = free_address()
+        api = f"{scheme}://localhost:{address.split(':')[1]}"
+        tls = [f"-cert={servers.cert}", f"-key={servers.key}"] if scheme == "https" else []
+        servers.start("api", address, options.callers, f"-api={address}", *tls)
+        caddy = start_caddy(servers, f"{scheme}://{address}", options.peers / "caddy")
+        route += f', tls = {{ ca = "{servers.cert}", server-name = "localhost" }}' if tls else ""
+        node, _ = start_node(servers, f"{scheme}://{address}", f'console = "{free_address()}"', route=route)
+        keys = [add_key(servers, f"caller-{it}") for it in range(CALLERS)]
+        load = Load(options.callers, servers.cert, api, options.seconds)
+        for method in ("GET", "POST"):
+            results: dict[str, list[Result]] = defaultdict(list)
+            load.measure(node, method, keys)
+            for _ in range(options.rounds):
+                results["Caddy"].append(load.measure(caddy, method, keys))
+                results["one"].append(load.measure(node, method, keys[:1]))
+                results["many"].append(load.measure(node, method, keys))
+            print_row(f"{method} | {upstream}", results)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, epilog="Needs curl and openssl.")
+    parser.add_argument("binaries", type=Path, help="directory with cmtpd")
+    parser.add_argument("peers", type=Path, help="directory with caddy")
+    parser.add_argument("callers", type=Path, help="the program of tests/bench/callers")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=2, help="duration of each load in a round")
+    parser.add_argument("--upstreams", default="", help="use only the upstreams that match this regular expression")
+    options = parser.parse_args()
+    # Unwinding stops the servers and removes their files.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    print("| Call | Upstream | Req/s | To one caller | To Caddy | Connections per call | Full handshakes per call |")
+    print("|---|---|--:|--:|--:|--:|--:|")
+    for upstream in (it for it in UPSTREAMS if re.search(options.upstreams, it)):
+        with tempfile.TemporaryDirectory() as folder:
+            compare(options, Path(folder), upstream)
+
+
+if __name__ == "__main__":
+    main()
