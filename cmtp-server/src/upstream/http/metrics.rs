@@ -23,6 +23,7 @@ type LabelledGroup = (Labels, Arc<Group>);
 pub(crate) struct UpstreamMetrics {
     requests: Family<Labels, Counter>,
     seconds: Family<Labels, Histogram, fn() -> Histogram>,
+    unshared: Family<Labels, Counter>,
     groups: Arc<Mutex<Vec<LabelledGroup>>>,
     pub(crate) skipped_values: SkippedValues,
 }
@@ -33,6 +34,7 @@ pub(super) struct Meters {
     /// One for each of [`STATUSES`].
     requests: [Counter; STATUSES.len()],
     seconds: Histogram,
+    unshared: Counter,
 }
 
 impl Default for UpstreamMetrics {
@@ -43,6 +45,7 @@ impl Default for UpstreamMetrics {
         Self {
             requests: Family::default(),
             seconds,
+            unshared: Family::default(),
             groups: Arc::default(),
             skipped_values: Family::default(),
         }
@@ -65,6 +68,7 @@ impl UpstreamMetrics {
         let group = Arc::new(open(Meters {
             requests: STATUSES.map(|it| self.requests.get_or_create_owned(&with_status(it))),
             seconds: self.seconds.get_or_create_owned(&labels),
+            unshared: self.unshared.get_or_create_owned(&labels),
         }));
         self.groups.lock().push((labels, Arc::clone(&group)));
         group
@@ -82,7 +86,7 @@ impl UpstreamMetrics {
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let Self { requests, seconds, groups, skipped_values } = self.clone();
+        let Self { requests, seconds, unshared, groups, skipped_values } = self.clone();
         let up = Family::<Labels, Gauge>::default();
         for (labels, group) in &*groups.lock() {
             up.get_or_create(labels).set((!group.is_failing()).into());
@@ -92,6 +96,8 @@ impl UpstreamMetrics {
         registry.register("upstream_requests", "Attempts to call an HTTP upstream", requests);
         let help = "Time from sending a request to an HTTP upstream to the head of its response";
         registry.register_with_unit("upstream_response", help, Unit::Seconds, seconds);
+        let help = "Attempts that needed a new connection because the idle ones had carried another caller's body";
+        registry.register("upstream_unshared", help, unshared);
         registry.register("upstream_up", "Whether an HTTP upstream works, as far as is known", up);
     }
 }
@@ -100,6 +106,10 @@ impl Meters {
     pub(super) fn responded(&self, status: StatusCode, took: Duration) {
         self.requests[usize::from(status.as_u16() / 100).clamp(2, 5) - 2].inc();
         self.seconds.observe(took.as_secs_f64());
+    }
+
+    pub(super) fn unshared(&self) {
+        self.unshared.inc();
     }
 
     pub(super) fn failed(&self) {

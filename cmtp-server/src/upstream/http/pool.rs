@@ -1,4 +1,4 @@
-//! One upstream: its idle connections, its health, and the attempt to send it a request.
+//! One upstream: its health, and the attempt to send it a request.
 
 use std::future::pending;
 use std::io::ErrorKind;
@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cmtp_spec::limits;
 use hyper::body::Incoming;
 use hyper::{Response, Version};
 use parking_lot::{Mutex, MutexGuard};
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::upstream::http::check::Check;
 use crate::upstream::http::failure::HttpFailure;
 use crate::upstream::http::health::Health;
+use crate::upstream::http::idle::{IdleConnection, IdlePool, Miss, READ_IDLE, WRITE_IDLE};
 use crate::upstream::http::metrics::Meters;
 use crate::upstream::http::server::{HttpRequest, NewConnection, Sender, Server};
 use crate::upstream::http::tls;
@@ -28,18 +28,9 @@ pub(super) struct Upstream {
     /// The addresses of a host name's server, for log messages.
     pub(super) address: Option<String>,
     is_retired: AtomicBool,
-    idle: Mutex<Vec<IdleConnection>>,
+    idle: IdlePool,
     health: Mutex<Health>,
     meters: Meters,
-}
-
-/// An idle connection.
-struct IdleConnection {
-    sender: Sender,
-    /// The time at which its last response ended.
-    since: Instant,
-    /// The only caller that may use it, if it is not for all.
-    owner: Option<u64>,
 }
 
 /// The head of a response, and its connection.
@@ -94,7 +85,7 @@ impl Upstream {
             server,
             route: route.to_owned(),
             is_retired: AtomicBool::new(false),
-            idle: Mutex::default(),
+            idle: IdlePool::default(),
             health: Mutex::default(),
             meters,
         }
@@ -103,7 +94,7 @@ impl Upstream {
     /// Closes the idle connections and ends the checks. Requests in flight continue.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, Ordering::Relaxed);
-        self.idle.lock().clear();
+        self.idle.close();
     }
 
     /// Whether it gets requests only if no other upstream works.
@@ -128,9 +119,14 @@ impl Upstream {
             (false, false) => WRITE_IDLE,
         };
         let version = request.version();
-        while let Some(IdleConnection { mut sender, owner, .. }) =
-            self.take(version, max_idle, attempt.owner)
-        {
+        let take = || {
+            let taken = self.idle.take(version, max_idle, attempt.owner);
+            if matches!(taken, Err(Miss::Owned)) {
+                self.meters.unshared();
+            }
+            taken
+        };
+        while let Ok(IdleConnection { mut sender, owner, .. }) = take() {
             match self.send_on(&mut sender, false, request, attempt).await {
                 Ok(response) => return Ok(Sent { response, sender, was_owned: owner.is_some() }),
                 Err(FailedAttempt {
@@ -158,9 +154,7 @@ impl Upstream {
         loop {
             sleep(wait).await;
             wait *= 2;
-            let mut idle = self.idle.lock();
-            if let Some(oldest) = idle.iter().position(|it| !it.sender.is_closed()) {
-                idle.drain(..=oldest);
+            if self.idle.close_oldest() {
                 break;
             }
         }
@@ -306,38 +300,13 @@ impl Upstream {
         self.health.lock()
     }
 
-    /// Takes the most recently used connection that `caller` may use, if it has been idle for less than
-    /// `max_idle`.
-    fn take(&self, version: Version, max_idle: Duration, caller: u64) -> Option<IdleConnection> {
-        let mut idle = self.idle.lock();
-        // The list is sorted oldest first, which is also the order in which services close them.
-        let is_stale =
-            |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
-        let stale = idle.iter().take_while(is_stale).count();
-        idle.drain(..stale);
-        let latest = idle.iter().rposition(|idle| {
-            idle.sender.version() == version && idle.owner.is_none_or(|owner| owner == caller)
-        })?;
-        (idle[latest].since.elapsed() < max_idle).then(|| idle.remove(latest))
-    }
-
     /// Adds a connection whose response has been read to the idle ones.
     pub(super) async fn put(&self, mut sender: Sender, owner: Option<u64>) {
         let since = Instant::now();
         // A server may respond without reading the whole request, and never accept another.
-        if !matches!(timeout(READY_TIMEOUT, sender.ready()).await, Ok(Ok(()))) {
-            return;
+        if matches!(timeout(READY_TIMEOUT, sender.ready()).await, Ok(Ok(()))) {
+            self.idle.put(IdleConnection { sender, since, owner });
         }
-        let mut idle = self.idle.lock();
-        if self.is_retired() {
-            return;
-        }
-        // Responses leave in batches, so the next burst of requests is as large as the last one.
-        if idle.len() as u64 >= limits::ROUTE_CONNECTIONS {
-            // The oldest one's owner is the least likely to return.
-            idle.remove(0);
-        }
-        idle.push(IdleConnection { sender, since, owner });
     }
 }
 
@@ -375,10 +344,6 @@ fn copy_of(request: &HttpRequest) -> Option<HttpRequest> {
     Some(copy)
 }
 
-/// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
-/// close idle connections after one second or more.
-const WRITE_IDLE: Duration = Duration::from_millis(500);
-const READ_IDLE: Duration = Duration::from_secs(30);
 /// A quicker service keeps all its connections, and a slower one loses little with a new one.
 const WORKER_WAIT: Duration = Duration::from_millis(100);
 /// Maximum wait for a connection to become ready again, which is normally immediate.

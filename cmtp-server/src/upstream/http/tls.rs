@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{io, iter};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -18,6 +18,7 @@ use rustls::{
 use tokio_rustls::TlsConnector;
 
 use crate::config::TlsFiles;
+use crate::upstream::http::tickets::Tickets;
 
 /// Builds a connector that trusts the route's certificates, or else the system's or those in
 /// `SSL_CERT_FILE`.
@@ -32,10 +33,12 @@ pub(super) fn connector(files: TlsFiles) -> Result<TlsConnector, rustls::Error> 
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(TlsConnector::from(Arc::new(match files.client {
+    let mut config = match files.client {
         Some(client) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client))),
         None => builder.with_no_client_auth(),
-    })))
+    };
+    config.resumption = Resumption::store(Arc::new(Tickets::default()));
+    Ok(TlsConnector::from(Arc::new(config)))
 }
 
 /// The usual verification, which also accepts a server's certificate that is itself trusted.

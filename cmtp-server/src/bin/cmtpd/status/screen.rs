@@ -22,6 +22,9 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
     rows.extend(snapshot.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.push(("connections", snapshot.connections.to_string()));
     rows.extend(requests(&snapshot.requests));
+    rows.extend(
+        snapshot.unshared.iter().map(|(api, percent)| ("upstream", unshared(api, *percent))),
+    );
     rows.push((
         "journal",
         format!(
@@ -79,6 +82,13 @@ fn filters(lag: u64, entries: u64) -> String {
 fn disk(disk: &Disk) -> String {
     let share = 100 * u128::from(disk.free) / u128::from(disk.size.max(1));
     format!("{} ({share} %) free of {}", bytes(disk.free), bytes(disk.size))
+}
+
+fn unshared(api: &str, percent: u64) -> String {
+    format!(
+        "{api}: {percent}% of the calls open a connection, because callers share none that has carried a body; \
+         if the service reads every body, set keepalive = true"
+    )
 }
 
 fn pruning(journal: &JournalStatus) -> Option<String> {

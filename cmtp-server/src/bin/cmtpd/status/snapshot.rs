@@ -29,6 +29,9 @@ pub(crate) struct Snapshot {
     pub(crate) now: u64,
     pub(crate) connections: u64,
     pub(crate) requests: Requests,
+    /// The routes that `keepalive = true` would speed up, each with the percentage of its calls that it would affect.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unshared: BTreeMap<String, u64>,
     pub(crate) journal: JournalStatus,
     pub(crate) usage: Usage,
     /// `None` if the disk does not respond.
@@ -130,6 +133,7 @@ impl Snapshot {
             // Exclude this command's own connection.
             connections: count("cmtpd_connections").saturating_sub(1),
             requests: Requests::new(&samples, before, elapsed, now.saturating_sub(started)),
+            unshared: unshared(&samples),
             journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
                 size: usage.journal + usage.kept,
@@ -160,6 +164,17 @@ impl Snapshot {
             peers: status.peers,
         })
     }
+}
+
+fn unshared(samples: &Samples<'_>) -> BTreeMap<String, u64> {
+    let calls = samples.by("cmtpd_upstream_requests_total", "api");
+    let counts = samples.by("cmtpd_upstream_unshared_total", "api").into_iter();
+    let percentages =
+        counts.filter(|(_, count)| *count >= UNSHARED_CALLS).filter_map(|(api, count)| {
+            let percent = (100 * count).checked_div(*calls.get(&api)?)?.min(100);
+            (percent >= UNSHARED_PERCENT).then_some((api, percent))
+        });
+    percentages.collect()
 }
 
 impl Requests {
@@ -193,3 +208,7 @@ fn rate(count: u64, time: Duration) -> f64 {
 fn seconds<E>(since: Result<Duration, E>) -> u64 {
     since.map_or(0, |since| since.as_secs())
 }
+
+/// Fewer new connections are not worth a hint.
+const UNSHARED_CALLS: u64 = 20;
+const UNSHARED_PERCENT: u64 = 10;

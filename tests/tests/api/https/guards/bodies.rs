@@ -2,8 +2,11 @@
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::thread;
 
+use cmtp_tests::OutputExt;
+use cmtp_tests::witness::until;
 use flate2::write::ZlibEncoder;
 use flate2::{Compression, GzBuilder};
 
@@ -229,6 +232,40 @@ fn idle_connections_do_not_starve_a_server_with_one_worker() {
     });
     for user in ["ada", "bob", "eve"] {
         assert_eq!(public.send(&with(&token(user), "POST /").body("{}")).status(), 204);
+    }
+}
+
+#[test]
+fn many_callers_leave_few_idle_connections_and_a_hint() {
+    for (route, has_hint) in [("", true), ("keepalive = true", false)] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let public = Public::guarded(route, "");
+        let address = listener.local_addr().unwrap().to_string();
+        public.reload(|config| config.replace(&public.scene.upstream.address, &address));
+        let connections = Arc::new(());
+        let open = Arc::downgrade(&connections);
+        thread::spawn(move || {
+            for stream in listener.incoming() {
+                let (mut stream, counted) = (BufReader::new(stream.unwrap()), open.upgrade());
+                thread::spawn(move || {
+                    while let Ok(head) = Message::read_head(&mut stream) {
+                        stream.read_exact(&mut vec![0; head.length().unwrap_or(0)]).unwrap();
+                        stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+                    }
+                    drop(counted);
+                });
+            }
+        });
+        // On a slow machine, some calls come too late to count.
+        let mut users = (0..).map(|it| token(&format!("user-{it}")));
+        until("the status is as expected", || {
+            for user in users.by_ref().take(30) {
+                assert_eq!(public.send(&with(&user, "POST /").body("{}")).status(), 204);
+            }
+            let status = public.scene.node.cmtpd(&["status"]).out();
+            (status.contains("keepalive") == has_hint).then_some(())
+        });
+        until("few are left", || (Arc::strong_count(&connections) - 1 <= 8).then_some(()));
     }
 }
 

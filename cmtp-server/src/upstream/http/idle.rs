@@ -1,0 +1,121 @@
+//! The idle connections of one upstream.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cmtp_spec::limits;
+use hyper::Version;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::upstream::http::server::Sender;
+
+/// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
+/// close idle connections after one second or more.
+pub(super) const WRITE_IDLE: Duration = Duration::from_millis(500);
+pub(super) const READ_IDLE: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct IdlePool(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// Oldest first, which is also the order in which services close them.
+    connections: Vec<IdleConnection>,
+    is_swept: bool,
+    is_closed: bool,
+}
+
+pub(super) struct IdleConnection {
+    pub(super) sender: Sender,
+    /// The time at which its last response ended.
+    pub(super) since: Instant,
+    /// The only caller that may use it, if it is not for all.
+    pub(super) owner: Option<u64>,
+}
+
+/// The reason why a request needs a new connection.
+pub(super) enum Miss {
+    NoneIdle,
+    /// [HTP-24] The suitable ones belong to other callers.
+    Owned,
+}
+
+impl IdlePool {
+    /// Takes the most recently used connection that `caller` may use, if it has been idle for less than `max_idle`.
+    pub(super) fn take(
+        &self,
+        version: Version,
+        max_idle: Duration,
+        caller: u64,
+    ) -> Result<IdleConnection, Miss> {
+        let idle = &mut self.0.lock().connections;
+        let now = Instant::now();
+        let fresh = idle.iter().enumerate().rev().take_while(|(_, it)| now - it.since < max_idle);
+        let mut miss = Miss::NoneIdle;
+        for (position, it) in fresh.filter(|(_, it)| it.sender.version() == version) {
+            if it.sender.is_closed() {
+                continue;
+            }
+            if it.owner.is_none_or(|owner| owner == caller) {
+                return Ok(idle.remove(position));
+            }
+            miss = Miss::Owned;
+        }
+        Err(miss)
+    }
+
+    pub(super) fn put(&self, connection: IdleConnection) {
+        let mut state = self.0.lock();
+        if state.is_closed {
+            return;
+        }
+        let idle = &mut state.connections;
+        // Responses leave in batches, so the next burst of requests is as large as the last one.
+        if idle.len() as u64 >= limits::ROUTE_CONNECTIONS {
+            // The oldest one's owner is the least likely to return.
+            idle.remove(0);
+        }
+        idle.push(connection);
+        if !std::mem::replace(&mut state.is_swept, true) {
+            tokio::spawn(sweep(Arc::downgrade(&self.0)));
+        }
+    }
+
+    /// Closes the oldest connection. Returns whether there was one.
+    pub(super) fn close_oldest(&self) -> bool {
+        let idle = &mut self.0.lock().connections;
+        let oldest = idle.iter().position(|it| !it.sender.is_closed());
+        oldest.map(|oldest| idle.drain(..=oldest)).is_some()
+    }
+
+    /// Closes all connections, and any that come later.
+    pub(super) fn close(&self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        state.connections.clear();
+    }
+}
+
+/// Closes the connections that are unlikely to be used again, until none is left.
+async fn sweep(pool: Weak<Mutex<State>>) {
+    loop {
+        sleep(WRITE_IDLE).await;
+        let Some(pool) = pool.upgrade() else { return };
+        let mut state = pool.lock();
+        let (idle, now) = (&mut state.connections, Instant::now());
+        idle.retain(|it| !it.sender.is_closed() && now - it.since < READ_IDLE);
+        let is_for_one_reader =
+            |it: &IdleConnection| it.owner.is_some() && now - it.since >= WRITE_IDLE;
+        let surplus =
+            idle.iter().filter(|it| is_for_one_reader(it)).count().saturating_sub(ONE_READER_MAX);
+        idle.extract_if(.., |it| is_for_one_reader(it)).take(surplus).for_each(drop);
+        if idle.is_empty() {
+            state.is_swept = false;
+            return;
+        }
+    }
+}
+
+/// The number of connections to keep that only their owner's reads can still use. They suit a few callers.
+const ONE_READER_MAX: usize = 8;
