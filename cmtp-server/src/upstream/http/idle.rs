@@ -16,10 +16,10 @@ pub(super) const WRITE_IDLE: Duration = Duration::from_millis(500);
 pub(super) const READ_IDLE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(super) struct IdlePool(Arc<Mutex<State>>);
+pub(super) struct IdlePool(Arc<Mutex<IdleList>>);
 
 #[derive(Default)]
-struct State {
+struct IdleList {
     /// Oldest first, which is also the order in which services close them.
     connections: Vec<IdleConnection>,
     is_swept: bool,
@@ -98,7 +98,7 @@ impl IdlePool {
 }
 
 /// Closes the connections that are unlikely to be used again, until none is left.
-async fn sweep(pool: Weak<Mutex<State>>) {
+async fn sweep(pool: Weak<Mutex<IdleList>>) {
     loop {
         sleep(WRITE_IDLE).await;
         let Some(pool) = pool.upgrade() else { return };

@@ -112,7 +112,7 @@ async fn a_forged_base_or_a_missing_commit_is_rejected() {
     let seed = keys.lines().find_map(|it| it.strip_prefix("layer ")).unwrap();
     let seed = data_encoding::HEXLOWER.decode(&seed.as_bytes()[..64]).unwrap();
     let layer_key = SigningKey::from_seed(&seed.try_into().unwrap()).unwrap();
-    let longer = KeptSegment::new(base.segments[0].number, [0..base.index]).unwrap();
+    let longer = KeptSegment::new(base.segments[0].number, Some(0..base.index)).unwrap();
     let cases: [(&str, &dyn Fn()); 7] = [
         ("another key", &|| set_base(base.sign(&node, &SigningKey::from_seed(&[7; 32]).unwrap()))),
         ("an edit", &|| set_base(file.replace("\nlog-start 0\n", "\nlog-start 256\n"))),
