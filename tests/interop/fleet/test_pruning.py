@@ -251,6 +251,18 @@ class OneNode(Pruning):
         until("health warns", lambda: "has lost the entries" in self.node.health())
         self.assert_consistent()
 
+    def test_both_buckets_lose_everything(self):
+        # [PRU-9] [ARC-11]
+        self.archive_and_prune()
+        self.node.line.cut()
+        while objects := [it for place in ("records", "keys") for it in self.storage.list(f"{place}/{self.node.directory}/")]:
+            for path in objects:
+                self.storage.request("DELETE", path)
+        self.node.line.mend()
+        add_calls(self.node, self.ada)
+        until("health warns", lambda: "has lost the entries" in self.node.health())
+        until("the archive has the kept commits", lambda: self.audit(code=None).returncode == 5)
+
     def test_a_forged_base_is_not_used(self):
         # [PRU-1] [PRU-9]
         self.prune_and_archive()

@@ -134,6 +134,11 @@ impl Uploader {
     ) -> Result<Uploaded, UploadError> {
         self.keys = keys;
         let mut progress = self.progress.take().map_or_else(|| self.take_over(), Ok)?;
+        if progress.tail.end() < self.base.index {
+            // The archive had these entries when it got that base.
+            self.rewriter.set_lost(progress.tail.end()..self.base.index);
+            self.base = Arc::default();
+        }
         let base = self.journal.base();
         if base.index > 0 && !Arc::ptr_eq(&base, &self.base) {
             self.next_base.get_or_insert((base, self.journal.durable()));
