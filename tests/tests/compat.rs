@@ -221,7 +221,7 @@ fn every_archive_has_a_test() {
     let is_archive = |name: &String| {
         ["format-", "cluster-", "team-", "mesh-", "duplex-"].iter().any(|it| name.starts_with(it))
     };
-    assert_eq!(names.filter(is_archive).count(), 9);
+    assert_eq!(names.filter(is_archive).count(), 10);
 }
 
 fn checks_passed(format: u32) -> u32 {
