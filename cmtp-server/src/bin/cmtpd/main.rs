@@ -222,8 +222,8 @@ fn main() -> ExitCode {
     }
     let result = match arguments.command {
         Command::Init(init) => init.run(),
-        Command::Serve(serve) => serve.run(),
-        Command::Door(door) => door.run(),
+        Command::Serve(serve) => exit_server(serve.run()),
+        Command::Door(door) => exit_server(door.run()),
         Command::ApiKey(key) => key.run(),
         Command::Console(console) => console.run(),
         Command::Grant(grant) => grant.run(),
@@ -274,6 +274,13 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report_error(&error),
     }
+}
+
+/// Exits without the destructors of C libraries. After that of AWS-LC, drawing random bytes aborts the process, and a
+/// server does not wait for the threads that call its storage.
+fn exit_server(result: anyhow::Result<()>) -> ! {
+    let code = result.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS);
+    signal_hook::low_level::exit(i32::from(code != ExitCode::SUCCESS))
 }
 
 fn command() -> clap::Command {
