@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use cmtp_codec::journal::{Hidden, Record};
 use cmtp_spec::Opcode;
-use cmtp_tests::{KillPoint, Volume, copy, files, until};
+use cmtp_tests::{KillPoint, Volume, binary, copy, files, until};
 
 use super::{AGES, Scene, strays};
 
@@ -36,7 +37,8 @@ impl Scene {
 #[tokio::test]
 async fn a_start_finishes_or_undoes_each_step() {
     // [PRU-3]
-    let mut scene = Scene::new(AGES);
+    let no_pruning = "age = \"3h\"";
+    let mut scene = Scene::new(no_pruning);
     scene.says("put ~0x001:color red");
     let key = scene.last_write().hidden.keys.0;
     scene.add_entries(300);
@@ -45,33 +47,38 @@ async fn a_start_finishes_or_undoes_each_step() {
     let (data, before) = (scene.node.data().to_owned(), scene.home.file("before"));
     copy(&data, &before);
     let file = |name: &str| vec![data.join("journal").join(name)];
-    let first = "00000000000000000000";
-    let next = scene.base().segments.iter().map(|it| it.number + 1).max().unwrap_or(0);
-    let oldest = format!("{:020}", scene.base().index);
+    let set_ages = |ages| fs::write(data.join("cmtpd.toml"), Scene::config(ages)).unwrap();
+    scene.clock.set("+8h");
     for (call, files) in [
-        ("fsync", file(&format!("kept-{next}.records-unfinished"))),
-        ("rename", file(&format!("kept-{next}.keys-unfinished"))),
-        ("rename", file(&format!("kept-{next}.entries-unfinished"))),
+        ("fsync", file("kept-0.records-unfinished")),
+        ("rename", file("kept-0.keys-unfinished")),
+        ("rename", file("kept-0.entries-unfinished")),
         ("/^rename", file("base")),
-        ("fdatasync", file(&format!("{oldest}.keys"))),
-        ("/^unlink", file(&format!("{oldest}.entries"))),
-        ("/^rename", file(&format!("{first}.wal"))),
+        ("fdatasync", file("00000000000000000000.keys")),
+        ("/^unlink", file("00000000000000000000.entries")),
+        ("/^rename", file("00000000000000000000.wal")),
     ] {
-        scene.node.kill();
         fs::remove_dir_all(&data).unwrap();
         copy(&before, &data);
-        scene.clock.set("+4h");
         scene.node.restart();
         let kill = KillPoint::arm(scene.node.id(), call, 1, &files);
-        scene.clock.set("+8h");
+        set_ages(AGES);
+        let _or_killed = Command::new("env")
+            .args(scene.clock.variables())
+            .arg(binary("cmtpd"))
+            .args(["reload", "--data"])
+            .arg(&data)
+            .output();
         kill.wait();
-        // The start alone must clean up.
         scene.node.kill();
-        scene.clock.set("+4h");
+        // The start alone must clean up.
+        set_ages(no_pruning);
         scene.node.restart();
+        scene.stop();
         assert_eq!(strays(&data), [] as [PathBuf; 0], "{call} {files:?}");
         assert_eq!(scene.files_with(&key).len(), 1, "{call} {files:?}");
-        scene.at(8);
+        set_ages(AGES);
+        scene.node.restart();
         scene.is_pruned_until(end).await;
         scene.stop();
         assert_eq!(scene.last_write().hidden.keys.0, key);
