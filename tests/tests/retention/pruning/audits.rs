@@ -65,7 +65,7 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
     verify(&scene, "~", &format!("--report {}", report.display())).exited(5);
     let line = format!("\npruned {} {}\n", scene.base().index, scene.base().time());
     assert!(fs::read_to_string(report).unwrap().contains(&line));
-    let searched = scene.run("audit search ~ --text red");
+    let searched = scene.run("audit search ~ --text green");
     searched.succeeded();
     assert!(
         searched.out().contains("color")
