@@ -78,6 +78,15 @@ impl Scene {
         }
     }
 
+    /// Checks that the journal gives the same index as the running node has, and starts the node again.
+    fn rebuilds_the_same_index(&mut self) {
+        let live = self.index();
+        fs::remove_file(self.node.data().join("index")).unwrap();
+        self.node.restart();
+        assert_eq!(self.index(), live);
+        self.node.restart();
+    }
+
     fn warns_of(&self, text: &str) -> bool {
         Vec::from_iter(self.cmtpd("status").split_whitespace()).join(" ").contains(text)
     }
@@ -214,11 +223,7 @@ async fn old_messages_expire_and_live_state_survives() {
     // An expired message can still be erased.
     let emptied = scene.pieces().iter().position(|it| it.hidden == Hidden::EMPTIED).unwrap();
     scene.cmtpd(&format!("erase --forget {emptied} --yes"));
-    let live = scene.index();
-    fs::remove_file(scene.node.data().join("index")).unwrap();
-    scene.node.restart();
-    assert_eq!(scene.index(), live);
-    scene.node.restart();
+    scene.rebuilds_the_same_index();
     for (line, said) in [
         ("get ~0x001:color", "red"),
         ("get ~0x001:color --version 1", "404"),

@@ -186,11 +186,7 @@ async fn expired_entries_leave_and_the_state_stays() {
     // A watch passes the pruned writes.
     let watched = scene.says("sub ~0xS:0x001 --from 0 --count 1 --json");
     assert!(watched.contains("\"version\":2"), "{watched}");
-    let live = scene.index();
-    fs::remove_file(scene.node.data().join("index")).unwrap();
-    scene.node.restart();
-    assert_eq!(scene.index(), live);
-    scene.node.restart();
+    scene.rebuilds_the_same_index();
     for (line, said) in [
         ("get ~0x001:color", "red"),
         ("get ~0x001:color --version 1", "404"),
