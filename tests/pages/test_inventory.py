@@ -48,7 +48,7 @@ class Inventory(unittest.TestCase):
                 if text in programs(page) and (page, text) not in tested and not is_listed:
                     missing.append(f"{page}:\n{text}")
         if missing:
-            self.fail("no test runs these blocks; see CONTRIBUTING.md\n" + "\n".join(missing))
+            self.fail("no test runs these blocks; see tests/README.md\n" + "\n".join(missing))
 
     def test_the_untested_commands_parse(self):
         ours = [words for it in untested_commands() if (words := re.search(r"(?:^| exec \S+ )(cmtpd? .*)", it))]

@@ -155,6 +155,7 @@ fn links_resolve() {
 /// The path and text of every page.
 fn manual() -> impl Iterator<Item = (PathBuf, String)> {
     let top = ["README", "ARCHITECTURE", "BENCHMARKS", "CHANGELOG", "CONTRIBUTING", "SECURITY"];
+    let top = top.into_iter().chain(["fuzz/README", "tests/README", "tests/packaging/README"]);
     let top = top.map(|name| root().join(format!("{name}.md")));
     files(&root().join("docs"), &["md"]).into_iter().chain(top).map(|page| {
         let text = fs::read_to_string(&page).unwrap();
