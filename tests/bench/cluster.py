@@ -1,4 +1,10 @@
-"""Compares three members with a single node and with three etcd members, and times failovers and a catch-up."""
+"""Compares three members with a single node and with three etcd members, and times failovers and a catch-up.
+
+The clusters run in turn on one disk. Each rate is from 3 seconds with 64 requests in flight, 10,000 keys and 256-byte
+values. A failover lasts from kill -9 of the leader until a new client has written through another member. A door lists
+all three members and gets a write just after the kill, and its pause lasts until that write has succeeded. A fourth
+member catches up while a client keeps 8 puts in flight.
+"""
 
 import argparse
 import json

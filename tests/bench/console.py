@@ -1,4 +1,8 @@
-"""Measures searches in a journal of many varied calls, with the console and with `cmtp audit search`."""
+"""Measures searches in a journal of many varied calls, with the console and with `cmtp audit search`.
+
+The calls go to a shop and have JSON bodies. A fifth are writes, three in ten have gzip, and one in 2,000 has a PDF file.
+The console's times are medians. Its cost to calls is the median of 15 pairs of new nodes with 60,000 calls each.
+"""
 
 import argparse
 import http.client

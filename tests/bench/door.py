@@ -1,4 +1,9 @@
-"""Compares a shared door with nginx as a TLS proxy, and a gRPC call through the door with a direct one."""
+"""Compares a shared door with nginx as a TLS proxy, and a gRPC call through the door with a direct one.
+
+Both are in front of the same HTTP service. The door checks an API key, signs each request, verifies the response and
+stores its proof. nginx has a worker for each core and no access log, unlike in gateways.py. h2load keeps 64 requests
+with 256-byte bodies in flight. The gRPC server is @grpc/grpc-js, and the direct calls have no TLS.
+"""
 
 import argparse
 import json

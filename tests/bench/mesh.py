@@ -1,4 +1,7 @@
-"""Compares calls that one node forwards to another with signed calls directly to that node."""
+"""Compares calls that one node forwards to another with signed calls directly to that node.
+
+Both nodes journal every call. The caller keeps 64 requests in flight, and the results are medians over the rounds.
+"""
 
 import argparse
 import json

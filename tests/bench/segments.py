@@ -1,4 +1,8 @@
-"""Counts the segments that recent work opens in journals of several lengths, and times that work."""
+"""Counts the segments that recent work opens in journals of several lengths, and times that work.
+
+The segments have 64 KiB. The search and the erasure are for the last hour, and retention expires two calls. strace
+counts the opened segments, and each time is the median of three runs.
+"""
 
 import argparse
 import http.client

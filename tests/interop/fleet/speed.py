@@ -1,4 +1,8 @@
-"""Benchmarks of the archive and the fleet, for an idle machine. `tests/run fleet-speed` runs them."""
+"""Benchmarks of the archive and the fleet, for an idle machine. `tests/run fleet-speed` runs them.
+
+h2load sends POSTs of 256 bytes to the HTTPS listener, without TLS, and gets as many bytes back. It shares the machine
+with all nodes, with nginx as the API, and with SeaweedFS as the storage. Each ratio compares runs of one round.
+"""
 
 import os
 import re

@@ -1,6 +1,9 @@
 """Three years of a pruning node on a small volume, a week at a time:  tests/run years
 
 CMTP_WEEKS shortens each year to that many weeks, at least 12.
+
+The node has `age = "10d"` and `log-age = "182d"`. Each week has HTTPS calls, NATS calls, a stream, and writes to State
+and a contract. Each year has key rotations, erasures, four kills and a lost index. The second year has a restore.
 """
 
 import collections

@@ -1,4 +1,7 @@
 //! Measures how much hostile modules delay another caller's writes to State.
+//!
+//! It prints the p99 write latency as a multiple of its normal value. One caller deploys all
+//! modules, so it does not cover several hostile callers at once.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
-"""Benchmarks of claims, for an idle machine: speed.py [DIRECTORY-OF-ANOTHER-BUILD]. `tests/run claims-speed` runs them."""
+"""Benchmarks of claims, for an idle machine: speed.py [DIRECTORY-OF-ANOTHER-BUILD]. `tests/run claims-speed` runs them.
+
+The times are medians of 51 runs of `cmtp claim` and `cmtp verify`, and include the start of the program. For the cost
+to a route, h2load sends small GETs to nginx through a route that lists one value and one amount, and one that lists none.
+"""
 
 import contextlib
 import os
