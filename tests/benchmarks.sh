@@ -119,19 +119,22 @@ inline_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite callers "the HTTPS listener with a thousand callers, beside one caller and beside Caddy"
+named_suite callers "a thousand callers beside one, over HTTPS and from QUIC to NATS"
 callers() {
-    tests/install system gateways
-    cargo build --release --workspace --locked --bins
+    tests/install python system gateways
+    build_tool quic_callers
     go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
-    python3 -B tests/bench/callers.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/gateways/bin" "$CARGO_TARGET_DIR/callers"
+    python3 -B tests/bench/callers.py "$CMTP_BIN" "$CARGO_TARGET_DIR/gateways/bin" "$CARGO_TARGET_DIR/callers" \
+        --nats "$CMTP_VENV/bin/nats-server"
 }
 
-named_suite call-cost "the instructions, allocations, system calls and commits of one call through the HTTPS listener"
+named_suite call-cost "the instructions, allocations, system calls and commits of one call, over HTTPS and from QUIC to NATS"
 call_cost() {
-    tests/install call-cost
+    tests/install python system call-cost
     CARGO_PROFILE_RELEASE_STRIP=false cargo build --release --workspace --locked --bins
-    python3 -B tests/bench/call_cost.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${CMTP_SPANS:+--spans}
+    go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
+    python3 -B tests/bench/call_cost.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/callers" \
+        --nats "$CMTP_VENV/bin/nats-server" --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${CMTP_SPANS:+--spans}
 }
 
 named_suite console-speed "the console's lists and searches on a million calls"

@@ -1,34 +1,38 @@
-"""Counts the instructions, allocations, system calls and commits of one call through the HTTPS listener.
+"""Counts the instructions, allocations, system calls and commits of one call, over HTTPS and from QUIC to NATS.
 
 The node runs under callgrind, so the load of the machine hardly changes the result. The counts cover all of the
 node's threads, without the kernel. Callgrind has no SHA instructions, so hashing weighs more than on most processors.
 """
 
 import argparse
+import json
 import re
 import shutil
 import signal
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import free_address
 from door import Servers, fetch, run
 from gateways import SMALL_BODY, Gateway, start_node, start_service
+from nats_node import start_nats_node
 
 # The entry points of mimalloc, which Rust uses, and of the C library.
 ALLOCATORS = {"mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned", "malloc", "calloc", "realloc"}
+PATHS = ["https", "nats"]
 CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", "--collect-systime=yes"]
 
 
 @dataclass
 class Call:
+    """One kind of call. `load` makes a share of the calls, and returns their number."""
+
     name: str
-    path: str
-    count: int
-    options: list[str]
+    load: Callable[[float], int]
 
 
 @dataclass
@@ -51,33 +55,69 @@ class Profile:
         return Profile(totals["Ir"], totals["sysCount"] - calls["clock_gettime"], allocations)
 
 
-@dataclass
-class Node:
-    gateway: Gateway
-    key: str
+def https_calls(servers: Servers, node: Gateway, key: str) -> list[Call]:
+    def call(name: str, path: str, total: int, *options: str) -> Call:
+        def load(share: float) -> int:
+            count = round(total * share)
+            url = f"https://localhost:{node.address.split(':')[1]}{path}"
+            own = [f"--requests={count}", f"--header=authorization: Bearer {key}", *options]
+            report = run("h2load", "--h1", f"--connect-to={node.address}", *own, url)
+            if f"status codes: {count} 2xx" not in report:
+                sys.exit(f"{name}: not every call succeeded\n{report}")
+            return count
 
-    def load(self, call: Call, count: int) -> None:
-        url = f"https://localhost:{self.gateway.address.split(':')[1]}{call.path}"
-        options = [f"--requests={count}", f"--header=authorization: Bearer {self.key}", *call.options]
-        report = run("h2load", "--h1", f"--connect-to={self.gateway.address}", *options, url)
-        if f"status codes: {count} 2xx" not in report:
-            sys.exit(f"{call.name}: not every call succeeded\n{report}")
+        return Call(name, load)
 
-    def commits(self) -> int:
-        lines = fetch(self.gateway.metrics).splitlines()
-        return next(int(it.split()[1]) for it in lines if it.startswith("cmtpd_journal_commit_seconds_count"))
-
-    def control(self, option: str) -> None:
-        run("callgrind_control", option, str(self.gateway.process))
-
-
-def make_calls(folder: Path) -> list[Call]:
-    (folder / "small").write_bytes(SMALL_BODY)
+    (servers.folder / "small").write_bytes(SMALL_BODY)
     return [
-        Call("GET", "/v1/orders/7", 3000, ["--clients=16"]),
-        Call("POST", "/v1/orders/7", 3000, ["--clients=16", f"--data={folder}/small"]),
-        Call("GET of 1 MB", "/large", 24, []),
+        call("GET", "/v1/orders/7", 3000, "--clients=16"),
+        call("POST", "/v1/orders/7", 3000, "--clients=16", f"--data={servers.folder}/small"),
+        call("GET of 1 MB", "/large", 24),
     ]
+
+
+def nats_calls(servers: Servers, node: Gateway) -> list[Call]:
+    cmtp = ["env", f"CMTP_HOME={servers.folder}/home", str(servers.cmtpd.with_name("cmtp"))]
+    caller = run(*cmtp, "id", "new", "--no-passphrase").strip()
+    rights = ["--read", "0xS:**", "--write", "0xS:**", "--config", str(servers.folder / "cmtpd.toml")]
+    token = run(servers.cmtpd, "grant", "--to", caller, *rights).strip()
+
+    def call(name: str, target: str, size: int) -> Call:
+        def load(share: float) -> int:
+            options = [f"--token={token}", f"--size={size}", "--in-flight=16", f"--seconds={round(6 * share)}"]
+            report = json.loads(run(*cmtp, "bench", f"cmtp://{node.address}/{target}", *options, "--json"))
+            if report["errors"]:
+                sys.exit(f"{name}: not every call succeeded\n{report}")
+            return int(report["requests"])
+
+        return Call(name, load)
+
+    return [call("NATS read", "0xS:shop:orders", 0), call("NATS signed write", "0xSW:shop:orders", len(SMALL_BODY))]
+
+
+def count_commits(node: Gateway) -> int:
+    lines = fetch(node.metrics).splitlines()
+    return next(int(it.split()[1]) for it in lines if it.startswith("cmtpd_journal_commit_seconds_count"))
+
+
+def print_costs(node: Gateway, calls: list[Call], folder: Path, keep: Path | None) -> None:
+    for number, call in enumerate(calls, 1):
+        call.load(1 / 6)
+        commits = count_commits(node)
+        run("callgrind_control", "--zero", str(node.process))
+        count = call.load(1)
+        run("callgrind_control", "--dump", str(node.process))
+        commits = count_commits(node) - commits
+        path = folder / f"profile.{number}"
+        profile = Profile.read(path)
+        allocations = "–" if profile.allocations is None else f"{profile.allocations / count:.0f}"
+        print(
+            f"| {call.name} | {profile.instructions / count:,.0f} | {allocations}"
+            f" | {profile.system_calls / count:.1f} | {commits / count:.2f} |",
+            flush=True,
+        )
+        if keep:
+            shutil.copy(path, keep / f"{call.name.replace(' ', '-')}.callgrind")
 
 
 def start_collector(servers: Servers) -> list[str]:
@@ -89,9 +129,30 @@ def start_collector(servers: Servers) -> list[str]:
     return ["env", *variables, "RUST_LOG=warn,cmtp_server::telemetry=info"]
 
 
+def measure(options: argparse.Namespace, folder: Path, path: str) -> None:
+    # The service's worker reads a file here, as another user.
+    folder.chmod(0o755)
+    with Servers(folder, options.binaries.resolve() / "cmtpd", options.nginx) as servers:
+        wrapper = [*CALLGRIND, "--compress-strings=no", f"--callgrind-out-file={folder}/profile"]
+        if options.spans:
+            wrapper = [*start_collector(servers), *wrapper]
+        if path == "https":
+            node, key = start_node(servers, start_service(servers), options.settings, wrapper)
+            calls = https_calls(servers, node, key)
+        else:
+            node = start_nats_node(servers, options.nats, options.service, options.settings, wrapper)
+            calls = nats_calls(servers, node)
+        if options.spans and "sending spans" not in (folder / "node.log").read_text():
+            sys.exit("this cmtpd sends no spans; build it with the feature otel")
+        print_costs(node, calls, folder, options.keep)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Needs valgrind, h2load and openssl.")
-    parser.add_argument("binaries", type=Path, help="directory with a cmtpd that is not stripped")
+    parser.add_argument("binaries", type=Path, help="directory with cmtp, and a cmtpd that is not stripped")
+    parser.add_argument("service", type=Path, help="the program of tests/bench/callers")
+    parser.add_argument("--only", choices=PATHS, help="measure only this path")
+    parser.add_argument("--nats", default="nats-server", help="the nats-server program")
     parser.add_argument("--nginx", default="nginx", help="the nginx program")
     parser.add_argument("--keep", type=Path, help="directory for the profiles, which callgrind_annotate reads")
     parser.add_argument("--settings", default="", help="further top-level keys for the node, in TOML")
@@ -99,34 +160,10 @@ def main() -> None:
     options = parser.parse_args()
     # Unwinding stops the servers and removes their files.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    cmtpd = options.binaries.resolve() / "cmtpd"
-    with tempfile.TemporaryDirectory() as name, Servers(Path(name), cmtpd, options.nginx) as servers:
-        folder = Path(name)
-        # The service's worker reads a file here, as another user.
-        folder.chmod(0o755)
-        wrapper = [*CALLGRIND, "--compress-strings=no", f"--callgrind-out-file={folder}/profile"]
-        if options.spans:
-            wrapper = [*start_collector(servers), *wrapper]
-        node = Node(*start_node(servers, start_service(servers), options.settings, wrapper))
-        if options.spans and "sending spans" not in (folder / "node.log").read_text():
-            sys.exit("this cmtpd sends no spans; build it with the feature otel")
-        print("| Call | Instructions | Allocations | System calls | Commits |\n|---|--:|--:|--:|--:|")
-        for number, call in enumerate(make_calls(folder), 1):
-            node.load(call, call.count // 6)
-            commits = node.commits()
-            node.control("--zero")
-            node.load(call, call.count)
-            node.control("--dump")
-            commits = node.commits() - commits
-            path = folder / f"profile.{number}"
-            profile = Profile.read(path)
-            allocations = "–" if profile.allocations is None else f"{profile.allocations / call.count:.0f}"
-            print(
-                f"| {call.name} | {profile.instructions / call.count:,.0f} | {allocations}"
-                f" | {profile.system_calls / call.count:.1f} | {commits / call.count:.2f} |"
-            )
-            if options.keep:
-                shutil.copy(path, options.keep / f"{call.name.replace(' ', '-')}.callgrind")
+    print("| Call | Instructions | Allocations | System calls | Commits |\n|---|--:|--:|--:|--:|")
+    for path in [options.only] if options.only else PATHS:
+        with tempfile.TemporaryDirectory() as folder:
+            measure(options, Path(folder), path)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""Measures the HTTPS listener with a thousand callers, beside itself with one caller, and beside Caddy.
+"""Measures a thousand callers beside one: from HTTPS to an HTTP API, also beside Caddy, and from QUIC to a NATS service.
 
-Each caller has its own API key. The paths vary, bodies have 2 kB of JSON, and the console is on.
+Each caller has its own key. The paths vary, responses have 2 kB of JSON, writes send as much, and the console is on.
+HTTPS has 64 calls in flight. Over QUIC, each caller has a connection, and one call in flight.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from pathlib import Path
 from cluster import free_address
 from door import Servers, run
 from gateways import Gateway, add_key, start_caddy, start_node
+from nats_node import start_nats_node
 
 CALLERS = 1000
 UPSTREAMS = {"HTTP": ("http", ""), "TLS": ("https", ""), "TLS, `keepalive = true`": ("https", ", keepalive = true")}
@@ -82,11 +84,27 @@ def compare(options: argparse.Namespace, folder: Path, upstream: str) -> None:
             print_row(f"{method} | {upstream}", results)
 
 
+def compare_on_nats(options: argparse.Namespace, folder: Path) -> None:
+    print("\n| Call to NATS | Req/s | To one caller with 1,000 connections | To one caller with 4 connections |")
+    print("|---|--:|--:|--:|")
+    with Servers(folder, options.binaries.resolve() / "cmtpd", "nginx") as servers:
+        node = start_nats_node(servers, options.nats, options.callers, f'console = "{free_address()}"')
+        load = [options.binaries / "quic_callers", servers.cmtpd, folder / "cmtpd.toml", node.address]
+        calls = {"0xS:shop": "Read", "0xSW:shop": "Signed write"}
+        lines = [it.split() for it in run(*load, str(options.rounds), str(options.seconds), *calls).splitlines()]
+        for target, name in calls.items():
+            rounds = [[float(rate) for rate in it[1:]] for it in lines if it[0] == target]
+            rate = statistics.median(it[0] for it in rounds)
+            ratios = (statistics.median(it[0] / it[other] for it in rounds) for other in (1, 2))
+            print(f"| {name} | {rate:,.0f} | {' | '.join(f'{it:.2f}' for it in ratios)} |")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Needs curl and openssl.")
-    parser.add_argument("binaries", type=Path, help="directory with cmtpd")
+    parser.add_argument("binaries", type=Path, help="directory with cmtpd and quic_callers")
     parser.add_argument("peers", type=Path, help="directory with caddy")
     parser.add_argument("callers", type=Path, help="the program of tests/bench/callers")
+    parser.add_argument("--nats", default="nats-server", help="the nats-server program")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2, help="duration of each load in a round")
     parser.add_argument("--upstreams", default="", help="use only the upstreams that match this regular expression")
@@ -98,6 +116,9 @@ def main() -> None:
     for upstream in (it for it in UPSTREAMS if re.search(options.upstreams, it)):
         with tempfile.TemporaryDirectory() as folder:
             compare(options, Path(folder), upstream)
+    if re.search(options.upstreams, "NATS"):
+        with tempfile.TemporaryDirectory() as folder:
+            compare_on_nats(options, Path(folder))
 
 
 if __name__ == "__main__":

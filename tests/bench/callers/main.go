@@ -1,7 +1,7 @@
 // Callers is either an API that responds with 2 kB of JSON, or many callers of such an API, each with its own key.
 //
 // The API counts its connections and full TLS handshakes, and reports both at /counts. The callers take turns on 64
-// connections, print the number of calls, and fail if any call does.
+// connections, print the number of calls, and fail if any call does. With -nats, the API is a NATS service.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -62,6 +63,25 @@ func runAPI(address, cert, key string) {
 	body := order(7)
 	for {
 		go serve(must(listener.Accept()), body)
+	}
+}
+
+// runService responds on all subjects below `shop`. NATS' protocol is short enough to need no library.
+func runService(address string) {
+	connection := must(net.Dial("tcp", address))
+	reader, writer, body := bufio.NewReaderSize(connection, 1<<16), bufio.NewWriterSize(connection, 1<<16), order(7)
+	must(writer.WriteString("CONNECT {\"verbose\":false,\"headers\":true}\r\nSUB shop.> 1\r\n"))
+	for {
+		if reader.Buffered() == 0 {
+			must(0, writer.Flush())
+		}
+		switch words := strings.Fields(must(reader.ReadString('\n'))); words[0] {
+		case "PING":
+			must(writer.WriteString("PONG\r\n"))
+		case "HMSG":
+			must(reader.Discard(must(strconv.Atoi(words[5])) + 2))
+			must(fmt.Fprintf(writer, "PUB %s %d\r\n%s\r\n", words[3], len(body), body))
+		}
 	}
 }
 
@@ -114,6 +134,7 @@ func must[T any](value T, err error) T {
 func main() {
 	api := flag.String("api", "", "the address on which the API listens")
 	key := flag.String("key", "", "the private key with which the API speaks TLS")
+	nats := flag.String("nats", "", "the address of the NATS server on which the API responds")
 	gateway := flag.String("gateway", "", "the address that the callers call, with the API keys in the arguments")
 	cert := flag.String("cert", "", "the certificate of the API and of the gateway")
 	method := flag.String("method", http.MethodGet, "GET or POST")
@@ -121,6 +142,9 @@ func main() {
 	flag.Parse()
 	if *api != "" {
 		runAPI(*api, *cert, *key)
+	}
+	if *nats != "" {
+		runService(*nats)
 	}
 	runCallers(*gateway, *cert, *method, *duration, flag.Args())
 }
