@@ -52,6 +52,9 @@ func serve(connection net.Conn, body string) {
 			said = fmt.Sprint(connections.Load(), handshakes.Load())
 		}
 		_, _ = fmt.Fprintf(connection, "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%s", len(said), said)
+		if request.Close {
+			return
+		}
 	}
 }
 

@@ -166,6 +166,7 @@ impl Connections {
                 deadline: (!is_duplex).then_some(deadline),
                 is_callers_deadline,
                 owner: options.owner,
+                would_be_owned: may_leave_body && has_body && !is_duplex,
             };
             match upstream.send(request, attempt).await {
                 Ok(Sent { response, sender, was_owned }) => {

@@ -24,6 +24,17 @@ struct IdleList {
     connections: Vec<IdleConnection>,
     is_swept: bool,
     is_closed: bool,
+    unused: Unused,
+}
+
+/// The connections that were closed lately, because their owners did not return in time.
+///
+/// The side that closes a connection first cannot use its port for a minute, and Linux has 28,000 ports.
+#[derive(Default)]
+struct Unused {
+    count: usize,
+    /// The end of the period that `count` covers.
+    until: Option<Instant>,
 }
 
 pub(super) struct IdleConnection {
@@ -70,16 +81,22 @@ impl IdlePool {
         if state.is_closed {
             return;
         }
-        let idle = &mut state.connections;
+        let IdleList { connections: idle, unused, .. } = &mut *state;
         // Responses leave in batches, so the next burst of requests is as large as the last one.
         if idle.len() as u64 >= limits::ROUTE_CONNECTIONS {
             // The oldest one's owner is the least likely to return.
-            idle.remove(0);
+            unused.add(usize::from(idle.remove(0).owner.is_some()));
         }
         idle.push(connection);
         if !std::mem::replace(&mut state.is_swept, true) {
             tokio::spawn(sweep(Arc::downgrade(&self.0)));
         }
+    }
+
+    /// Returns whether there are so many callers that a further connection would not be used again by its owner.
+    pub(super) fn is_crowded(&self) -> bool {
+        let unused = &self.0.lock().unused;
+        unused.count >= UNUSED_MAX && unused.until > Some(Instant::now())
     }
 
     /// Closes the oldest connection. Returns whether there was one.
@@ -97,19 +114,31 @@ impl IdlePool {
     }
 }
 
+impl Unused {
+    fn add(&mut self, count: usize) {
+        let now = Instant::now();
+        if self.until <= Some(now) {
+            *self = Self { count: 0, until: Some(now + UNUSED_PERIOD) };
+        }
+        self.count += count;
+    }
+}
+
 /// Closes the connections that are unlikely to be used again, until none is left.
 async fn sweep(pool: Weak<Mutex<IdleList>>) {
     loop {
         sleep(WRITE_IDLE).await;
         let Some(pool) = pool.upgrade() else { return };
         let mut state = pool.lock();
-        let (idle, now) = (&mut state.connections, Instant::now());
+        let IdleList { connections: idle, unused, .. } = &mut *state;
+        let now = Instant::now();
         idle.retain(|it| !it.sender.is_closed() && now - it.since < READ_IDLE);
         let is_for_one_reader =
             |it: &IdleConnection| it.owner.is_some() && now - it.since >= WRITE_IDLE;
         let surplus =
             idle.iter().filter(|it| is_for_one_reader(it)).count().saturating_sub(ONE_READER_MAX);
         idle.extract_if(.., |it| is_for_one_reader(it)).take(surplus).for_each(drop);
+        unused.add(surplus);
         if idle.is_empty() {
             state.is_swept = false;
             return;
@@ -119,3 +148,6 @@ async fn sweep(pool: Weak<Mutex<IdleList>>) {
 
 /// The number of connections to keep that only their owner's reads can still use. They suit a few callers.
 const ONE_READER_MAX: usize = 8;
+/// With the 256 that are still idle then, the node closes about 100 connections a second, which take 6,000 ports.
+const UNUSED_MAX: usize = 250;
+const UNUSED_PERIOD: Duration = Duration::from_secs(5);

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Response, Version};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
@@ -56,6 +57,8 @@ pub(super) struct Attempt {
     pub(super) is_callers_deadline: bool,
     /// A hash of the caller's identity.
     pub(super) owner: u64,
+    /// Whether only this caller may use the connection afterwards.
+    pub(super) would_be_owned: bool,
 }
 
 /// An attempt that got no response.
@@ -139,6 +142,9 @@ impl Upstream {
                 }
                 Err(failed) => return Err(self.count(failed, attempt)),
             }
+        }
+        if attempt.would_be_owned && self.idle.is_crowded() {
+            request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         tokio::select! {
             biased;

@@ -9,7 +9,7 @@ use cmtp_client::door::spell_handshake;
 use cmtp_spec::{BusAuth, limits};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
-use hyper::header::{HOST, HeaderValue, UPGRADE};
+use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
 use hyper::http::uri::Scheme;
 use hyper::rt::Executor;
 use hyper::{Request, Response, Uri, Version};
@@ -126,6 +126,15 @@ pub(super) struct NewConnection {
     pub(super) is_unconfirmed: bool,
 }
 
+/// The way in which a new connection will end.
+enum Ending {
+    Plain,
+    /// Its request has `connection: close`.
+    ByServer,
+    /// Its request has a streamed body.
+    OfUpload(BodyEnd),
+}
+
 /// An upstream server.
 #[derive(Clone)]
 pub(super) struct Server {
@@ -220,7 +229,7 @@ impl Server {
         version: Version,
         limit: Duration,
     ) -> io::Result<NewConnection> {
-        self.open(version, limit, None).await
+        self.open(version, limit, Ending::Plain).await
     }
 
     /// Like [`Self::connect`], for `request`.
@@ -229,20 +238,25 @@ impl Server {
         request: &HttpRequest,
         limit: Duration,
     ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
-        let body_end = match request.body() {
-            RequestBody::Streamed(body) => Some(body.end.clone()),
-            RequestBody::Whole(_) => None,
+        let ending = match request.body() {
+            RequestBody::Streamed(body) => Ending::OfUpload(body.end.clone()),
+            RequestBody::Whole(_)
+                if request.headers().get(CONNECTION).is_some_and(|it| it == "close") =>
+            {
+                Ending::ByServer
+            }
+            RequestBody::Whole(_) => Ending::Plain,
         };
-        self.open(request.version(), limit, body_end)
+        self.open(request.version(), limit, ending)
     }
 
     async fn open(
         &self,
         version: Version,
         limit: Duration,
-        body_end: Option<BodyEnd>,
+        ending: Ending,
     ) -> io::Result<NewConnection> {
-        let is_streamed = body_end.is_some();
+        let is_streamed = matches!(ending, Ending::OfUpload(_));
         let deadline = Instant::now() + limit;
         let mut is_unconfirmed = false;
         let connecting = async {
@@ -256,9 +270,12 @@ impl Server {
                             socket::connect(host, *port, self.endpoint.as_ref(), deadline).await?
                         }
                     };
-                    let stream = match body_end.filter(|_| version != Version::HTTP_2) {
-                        Some(end) => ReadAfterReset::ending_with_reset(stream, end)?,
-                        None => ReadAfterReset::new(stream),
+                    let stream = match ending {
+                        Ending::OfUpload(end) if version != Version::HTTP_2 => {
+                            ReadAfterReset::ending_with_reset(stream, end)?
+                        }
+                        Ending::ByServer => ReadAfterReset::closed_by_server(stream),
+                        _ => ReadAfterReset::new(stream),
                     };
                     let Some((tls, name)) = tls else {
                         return handshake(stream, version, Scheme::HTTP, is_streamed).await;

@@ -1,6 +1,7 @@
 //! Sockets to an upstream.
 
 mod endpoint;
+mod server_close;
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -13,6 +14,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 
 pub(super) use self::endpoint::Endpoint;
+use self::server_close::ServerClose;
 use crate::upstream::http::upload::BodyEnd;
 
 /// Connects to the first address of `endpoint` that responds, or else of `host`. Each gets a share of the
@@ -63,6 +65,7 @@ pub(super) struct ReadAfterReset<S> {
     socket: S,
     write_error: Option<ErrorKind>,
     reset: Option<Reset<S>>,
+    server_close: Option<ServerClose>,
 }
 
 /// The reset that ends the socket of an incomplete upload.
@@ -83,7 +86,12 @@ impl ReadAfterReset<TcpStream> {
 
 impl<S> ReadAfterReset<S> {
     pub(super) const fn new(socket: S) -> Self {
-        Self { socket, write_error: None, reset: None }
+        Self { socket, write_error: None, reset: None, server_close: None }
+    }
+
+    /// Wraps the socket of a request with `connection: close`.
+    pub(super) fn closed_by_server(socket: S) -> Self {
+        Self { server_close: Some(ServerClose::default()), ..Self::new(socket) }
     }
 
     /// Discards `length` bytes if the peer has closed the connection.
@@ -106,6 +114,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAfterReset<S> {
     ) -> Poll<io::Result<()>> {
         let space = buffer.remaining();
         ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        if let Some(close) = &mut self.server_close {
+            close.note_read();
+        }
         // An orderly end would make a truncated response without a length look complete.
         let is_end = space > 0 && buffer.remaining() == space;
         Poll::Ready(match self.write_error {
@@ -115,7 +126,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAfterReset<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAfterReset<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ReadAfterReset<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -149,7 +160,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAfterReset<S> {
             // A reset would discard the bytes that the service has not received yet.
             (reset.cancel)(&self.socket)?;
         }
-        Pin::new(&mut self.socket).poll_shutdown(context)
+        let Self { socket, server_close, .. } = &mut *self;
+        if let Some(close) = server_close {
+            ready!(close.poll(socket, context));
+            *server_close = None;
+        }
+        Pin::new(socket).poll_shutdown(context)
     }
 }
 
