@@ -307,7 +307,9 @@ impl Index {
             for (entry, Row { key, value }) in rows {
                 match value {
                     // Without a file, there is no lower layer for a tombstone to hide.
-                    None if self.flusher.is_none() => view.fresh.remove(&key),
+                    None if self.flusher.is_none() || view.is_only_fresh(&key) => {
+                        view.fresh.remove(&key)
+                    }
                     value => view.fresh.insert(key, value.map(|value| StoredRow { entry, value })),
                 };
             }
@@ -317,6 +319,14 @@ impl Index {
         if let Some(flusher) = &self.flusher {
             flusher.merged(waiting);
         }
+    }
+}
+
+impl IndexView {
+    /// Returns whether the lower layers certainly lack `key`. That is so for the intent of nearly every write.
+    fn is_only_fresh(&self, key: &[u8]) -> bool {
+        !self.frozen.contains_key(key)
+            && self.file.as_ref().is_some_and(|file| file.is_beyond(key).unwrap_or(false))
     }
 }
 

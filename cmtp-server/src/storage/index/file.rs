@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use cmtp_codec::Digest;
 use redb::backends::FileBackend;
 use redb::{
     AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
-    StorageBackend, TableDefinition, TableHandle,
+    StorageBackend, Table, TableDefinition, TableHandle,
 };
 
 use crate::storage::index::backlog::BackloggedFile;
@@ -53,8 +53,8 @@ pub(super) enum WriteError {
 /// A consistent read-only view of the file's rows.
 pub(super) struct Snapshot {
     rows: ReadOnlyTable<&'static [u8], (u64, &'static [u8])>,
-    /// For each first byte of a key, whether any row has it. Filled in on demand.
-    kinds: [OnceLock<bool>; 256],
+    /// For each first byte of a key, the greatest key that has it. Filled in on demand.
+    greatest: [OnceLock<Option<Vec<u8>>>; 256],
 }
 
 /// The journal position up to which the file is current.
@@ -141,15 +141,7 @@ impl RowsFile {
             // rows that may have been erased.
             write.set_two_phase_commit(true);
             {
-                let mut rows = write.open_table(ROWS)?;
-                for (key, stored) in changes {
-                    match stored {
-                        Some(StoredRow { entry, value }) => {
-                            rows.insert(&key[..], (*entry, &value[..]))?;
-                        }
-                        None => drop(rows.remove(&key[..])?),
-                    }
-                }
+                write_rows(&mut write.open_table(ROWS)?, changes)?;
                 write.open_table(POSITION)?.insert((), (position.next, position.seal.0))?;
             }
             Ok(write.commit()?)
@@ -248,7 +240,7 @@ impl RowsFile {
 
     pub(super) fn snapshot(&self) -> io::Result<Snapshot> {
         let rows = catch_panic(|| Ok(self.database()?.begin_read()?.open_table(ROWS)?))?;
-        Ok(Snapshot { rows, kinds: [const { OnceLock::new() }; 256] })
+        Ok(Snapshot { rows, greatest: [const { OnceLock::new() }; 256] })
     }
 }
 
@@ -257,24 +249,27 @@ impl Snapshot {
         catch_panic(|| Ok(self.rows.get(key)?.map(|row| stored(&row))))
     }
 
-    /// Returns `false` if `keys` lie within one kind of rows, and the file has none of that kind.
+    /// Returns `false` if `keys` lie within one kind of rows, and above all that the file has of that kind.
     ///
-    /// Each State access looks for tombstones, which most nodes never have.
+    /// Each write looks for its id, which begins with the time. Each State access looks for tombstones, which most
+    /// nodes never have.
     pub(super) fn may_have(&self, keys: &Range<&[u8]>) -> io::Result<bool> {
-        let Some(&kind) = keys.start.first().filter(|kind| **kind < u8::MAX) else {
-            return Ok(true);
+        let is_one_kind = kind_of(keys.start).is_some_and(|kind| keys.end <= &[kind + 1][..]);
+        Ok(!is_one_kind || !self.is_beyond(keys.start)?)
+    }
+
+    /// Returns whether `key` is greater than all keys of its kind.
+    pub(super) fn is_beyond(&self, key: &[u8]) -> io::Result<bool> {
+        let Some(kind) = kind_of(key) else { return Ok(false) };
+        let known = &self.greatest[usize::from(kind)];
+        let greatest = match known.get() {
+            Some(greatest) => greatest,
+            None => {
+                let greatest = self.last(&(&[kind][..]..&[kind + 1][..]))?;
+                known.get_or_init(|| greatest)
+            }
         };
-        let (start, end) = ([kind], [kind + 1]);
-        let all = &start[..]..&end[..];
-        if keys.end > all.end {
-            return Ok(true);
-        }
-        let known = &self.kinds[usize::from(kind)];
-        if let Some(has_rows) = known.get() {
-            return Ok(*has_rows);
-        }
-        let has_rows = self.last(&all)?.is_some();
-        Ok(*known.get_or_init(|| has_rows))
+        Ok(greatest.as_deref() < Some(key))
     }
 
     /// Returns the greatest key in `keys` that has a row.
@@ -305,6 +300,46 @@ impl std::fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Snapshot(…)")
     }
+}
+
+/// Applies `changes`. Rows above all others of their kind, such as those of new writes, are appended in one pass.
+fn write_rows(
+    rows: &mut Table<'_, &[u8], (u64, &[u8])>,
+    changes: &Changes,
+) -> Result<(), redb::Error> {
+    let mut changes = changes.iter().peekable();
+    while let Some(kind) = changes.peek().map(|(key, _)| kind_of(key)) {
+        let greatest = match kind {
+            Some(kind) => rows.range(&[kind][..]..&[kind + 1][..])?.next_back().transpose()?,
+            None => None,
+        };
+        let greatest = greatest.map(|(key, _)| key.value().to_vec());
+        let is_within = |key: &Vec<u8>| {
+            kind_of(key) == kind && (kind.is_none() || Some(key) <= greatest.as_ref())
+        };
+        while let Some((key, stored)) = changes.next_if(|(key, _)| is_within(key)) {
+            match stored {
+                Some(StoredRow { entry, value }) => {
+                    drop(rows.insert(&key[..], (*entry, &value[..]))?)
+                }
+                None => drop(rows.remove(&key[..])?),
+            }
+        }
+        let Some(kind) = kind else { continue };
+        let mut end = rows.lower_bound_mut(Bound::Included(&[kind + 1][..]))?;
+        while let Some((key, stored)) = changes.next_if(|(key, _)| kind_of(key) == Some(kind)) {
+            if let Some(StoredRow { entry, value }) = stored {
+                end.insert_before(&key[..], (*entry, &value[..]))?;
+            }
+        }
+        end.close()?;
+    }
+    Ok(())
+}
+
+/// Returns the first byte of `key`, unless no greater one could end the range of its kind.
+fn kind_of(key: &[u8]) -> Option<u8> {
+    key.first().copied().filter(|kind| *kind < u8::MAX)
 }
 
 /// Opens a database after verifying every page in use. Later reads are compared with what was
