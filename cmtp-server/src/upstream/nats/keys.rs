@@ -19,6 +19,7 @@ use prometheus_client::metrics::counter::Counter;
 use crate::clock;
 use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
+use crate::upstream::nats::plain::CallerSigner;
 use crate::upstream::nats::{ERROR_CODE, ERROR_TEXT};
 
 /// Derives the keys of layered routes, and distributes them to the actors that a route pins.
@@ -29,7 +30,7 @@ use crate::upstream::nats::{ERROR_CODE, ERROR_TEXT};
 pub(super) struct KeyIssuer {
     node: PublicKey,
     /// The node's current keys: the list that services receive, and the key that signs it.
-    current: RwLock<Arc<NodeKeys>>,
+    current: RwLock<Arc<CallerSigner>>,
     secret: hmac::Key,
     routes: Mutex<HashMap<KeyId, Weak<RouteKeys>>>,
     /// Whether other processes serve key requests for the same node.
@@ -54,7 +55,8 @@ impl KeyIssuer {
         let mut secret = [0; 32];
         aws_lc_rs::rand::fill(&mut secret)?;
         let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        let (node, current) = (current.public(), RwLock::new(current));
+        let node = current.public();
+        let current = RwLock::new(Arc::new(CallerSigner::new(current)));
         Ok(Self {
             node,
             current,
@@ -65,11 +67,15 @@ impl KeyIssuer {
     }
 
     pub(super) fn renew(&self, keys: Arc<NodeKeys>) {
-        *self.current.write() = keys;
+        *self.current.write() = Arc::new(CallerSigner::new(keys));
     }
 
     /// Returns the node's current keys.
     pub(super) fn current_keys(&self) -> Arc<NodeKeys> {
+        Arc::clone(&self.current.read().keys)
+    }
+
+    pub(super) fn signer(&self) -> Arc<CallerSigner> {
         Arc::clone(&self.current.read())
     }
 

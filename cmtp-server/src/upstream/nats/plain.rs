@@ -15,6 +15,7 @@ use cmtp_spec::{BusAuth, Status, binding};
 use cmtp_view::StatusText;
 use hyper::header::HeaderMap;
 
+pub(super) use self::caller::CallerSigner;
 use crate::config::{ApiSettings, Destination, RouteConfig, api_of};
 use crate::refusal::{Refusal, headers_too_large, shortened};
 use crate::service::adapter::subject_of;
@@ -164,14 +165,14 @@ impl NatsRequest<'_> {
     async fn publish(&self, call: &Call<'_>) -> Result<Message, Refusal> {
         let Self { service, subject, payload, .. } = self;
         let mut headers = service.headers.to_nats(&self.headers)?;
-        let keys = service.bus.keys.current_keys();
+        let signer = service.bus.keys.signer();
         // [NAT-23] [NAT-24]
-        CallerHeaders::new(keys.public(), call).insert_into(
+        CallerHeaders::new(signer.keys.public(), call).insert_into(
             &mut headers,
             subject,
             payload,
             self.door_user.as_deref(),
-            service.signs.then_some(keys.as_ref()),
+            service.signs.then_some(signer.as_ref()),
         );
         let result =
             service.bus.request(subject, headers, payload.clone(), call.target.is_write()).await;

@@ -1,6 +1,8 @@
 //! Caller headers for plain services, and the signature that proves they come from the node.
 
-use async_nats::header::{HeaderMap, HeaderName};
+use std::sync::Arc;
+
+use async_nats::header::{HeaderMap, HeaderName, HeaderValue, IntoHeaderValue};
 use cmtp_codec::Digest;
 use cmtp_spec::{binding, headers, uses};
 use data_encoding::{BASE64, HEXLOWER};
@@ -8,8 +10,21 @@ use data_encoding::{BASE64, HEXLOWER};
 use crate::node_keys::NodeKeys;
 use crate::upstream::caller::CallerHeaders;
 
+/// The node's keys, and their list as the header that each request carries.
+#[derive(Debug)]
+pub(crate) struct CallerSigner {
+    pub(crate) keys: Arc<NodeKeys>,
+    list: HeaderValue,
+}
+
+impl CallerSigner {
+    pub(crate) fn new(keys: Arc<NodeKeys>) -> Self {
+        Self { list: BASE64.encode(&keys.list().to_bytes()).into_header_value(), keys }
+    }
+}
+
 impl CallerHeaders<'_> {
-    /// [NAT-23] Sets each header once, replacing any existing value. If `keys` is given, also signs
+    /// [NAT-23] Sets each header once, replacing any existing value. If `signer` is given, also signs
     /// the headers together with `subject` and `payload`. `user` is the id of a door's user.
     pub(crate) fn insert_into(
         &self,
@@ -17,9 +32,9 @@ impl CallerHeaders<'_> {
         subject: &str,
         payload: &[u8],
         user: Option<&str>,
-        keys: Option<&NodeKeys>,
+        signer: Option<&CallerSigner>,
     ) {
-        let mut caller_headers = Vec::new();
+        let mut caller_headers = Vec::with_capacity(8);
         self.for_each(|name, value| match user {
             // [NAT-24] It MUST have the header `cmtp-user` in place of `cmtp-caller`.
             Some(user) if name == headers::CALLER => {
@@ -27,14 +42,11 @@ impl CallerHeaders<'_> {
             }
             _ => caller_headers.push((name, value.to_owned())),
         });
-        if let Some(keys) = keys {
+        if let Some(CallerSigner { keys, list }) = signer {
             let text = signed_text(subject, &caller_headers, payload);
             let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
             let signature = keys.layer_key().sign(purpose, text.as_bytes());
-            headers.insert(
-                HeaderName::from_static(headers::KEYS),
-                BASE64.encode(&keys.list().to_bytes()),
-            );
+            headers.insert(HeaderName::from_static(headers::KEYS), list.clone());
             headers
                 .insert(HeaderName::from_static(headers::SIGNATURE), BASE64.encode(&signature.0));
         }
@@ -54,7 +66,6 @@ fn signed_text(subject: &str, caller_headers: &[(&str, String)], payload: &[u8])
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use async_nats::HeaderValue;
     use cmtp_codec::PublicKey;
     use serde_json::Value;
 
@@ -89,12 +100,13 @@ mod tests {
             peer: test.get("peer").map(|_| PublicKey(bytes("peer").try_into().unwrap())),
         };
         let keys = NodeKeys::from_seed(&bytes("seed").try_into().unwrap()).unwrap();
+        let signer = CallerSigner::new(Arc::new(keys));
         let mut headers = HeaderMap::new();
         // An existing header must be replaced, not duplicated.
         headers.insert(headers::NODE, "did:key:zSomebody");
         let payload = bytes("payload");
         let user = test["user"].as_str();
-        caller_headers.insert_into(&mut headers, text("subject"), &payload, user, Some(&keys));
+        caller_headers.insert_into(&mut headers, text("subject"), &payload, user, Some(&signer));
         assert_eq!(headers.get(headers::CALLER).is_some(), user.is_none());
         assert_eq!(headers.get(binding::USER_HEADER).is_some(), user.is_some());
         for (name, value) in test["headers"].as_object().unwrap() {
