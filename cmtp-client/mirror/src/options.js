@@ -142,8 +142,8 @@ It runs cmtp, which must be on PATH and have an identity.
   --http URL             HTTP address of the node, which serves /log
   --state PREFIX         Also publish the values at and below this key; may be repeated
   --channel NAME         Also publish this channel; may be repeated
-  --public-for-ever      Accept that values and events cannot be taken back from peers
-  --interval SECONDS     Least time between two copies of the log, 0.1 to 3600 [default: 10]
+  --public-for-ever      Accept that published values and events cannot be erased from peers
+  --interval SECONDS     Minimum time between polls of the log, 0.1 to 3600 [default: 10]
 
 keep stores everything that the mirror with this KEY publishes, and passes it on to other peers.
 
@@ -165,4 +165,4 @@ Examples:
   cmtp audit verify http://127.0.0.1:4482/log/0 --key-list key-list --pin did:key:z6Mk…
 
 Exit codes: 0 stopped by SIGINT or SIGTERM, 1 unexpected error, 2 usage error,
-4 the node failed verification, or its log did not only grow.`;
+4 the node failed verification, or its log conflicts with the mirrored copy.`;

@@ -39,8 +39,9 @@ impl PersonaArgs {
 pub(crate) struct CallerArgs {
     #[command(flatten)]
     persona: PersonaArgs,
-    /// Token from `cmtpd grant`, or @FILE to follow the token in a file; an empty value means no
-    /// token. For an https:// URL, it is an API key or a JWT, and CMTP_TOKEN is ignored.
+    /// Token from `cmtpd grant`, or @FILE to read it from a file and reload it when it changes; an
+    /// empty value means no token. For an https:// URL, the token is an API key or a JWT, and
+    /// CMTP_TOKEN is ignored.
     #[arg(long, env = "CMTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
     /// DID that the node must have, such as did:key:z6Mk… or did:web:example.com

@@ -68,8 +68,9 @@ use crate::{header, http, inclusion};
 ///   cmtp call cmtp://node.example/0xSW:orders:7 -X DELETE
 ///
 /// For an HTTP or plain NATS service, credentials such as authorization and cookie are secret headers.
-/// Only their names are signed, journalled and stored by --save or --pending. To learn the route,
-/// the command makes one more request. Any other target, and an older node, gets them as fields.
+/// Only their names are signed, journalled and stored by --save or --pending. The command makes one
+/// extra request to find out which kind of service the target is. For any other target, or with an
+/// older node, it sends the credentials as ordinary fields.
 ///
 /// With @NAME/ before the target, the node forwards the request to that peer (see `cmtp ls`):
 ///
@@ -85,11 +86,11 @@ use crate::{header, http, inclusion};
 /// A streamed response is printed as the node seals its parts; Ctrl-C cancels it. A stream lasts at
 /// most as long as the session (cmtp login) or the token. If it is cut short, the command exits 6.
 ///
-/// The node must have the first of these DIDs: the one in the URL, --pin, the one in CMTP_URL, the
-/// one in CMTP_HOME/known_nodes. A node with another DID is rejected. An unknown node on this
-/// machine is pinned on first use. For any other unknown node, the command prompts or prints the
-/// --pin to use. A certificate from a certificate authority also establishes trust, but cmtpd
-/// always self-signs.
+/// The command takes the node's expected DID from the first of these sources that has one: the URL,
+/// --pin, CMTP_URL, CMTP_HOME/known_nodes. A node with another DID is rejected. An unknown node on this
+/// machine is pinned on first use. For any other unknown node, the command prompts or prints the --pin
+/// to use. A certificate from a certificate authority also establishes trust, but cmtpd always
+/// self-signs.
 ///
 /// The call uses your identity (cmtp id new). Without one it uses a temporary key and sends no
 /// token.

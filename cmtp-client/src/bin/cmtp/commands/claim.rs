@@ -37,7 +37,8 @@ pub(crate) struct MakeClaim {
     /// Files from `cmtp call --save`, `cmtp proofs` or a proof link.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// JSON Pointer of the amount, such as /balance. If it is repeated, each response counts with those that it has.
+    /// JSON Pointer of the amount, such as /balance. If it is repeated, the sum includes each of these
+    /// amounts that a response contains.
     #[arg(long, required = true, value_name = "POINTER")]
     sum: Vec<Pointer>,
     /// Lower bound, such as 10000 or -12.50.

@@ -38,15 +38,15 @@ use crate::{did_web, header, https, inclusion, stamps};
 ///   cmtp collect https://api.example.com/.cmtp/01a2… --token @key --response got.json --tsa "$TSA_URL" -o order-7
 ///   cmtp collect order.cmtp https://api.example.com --token @key --tsa "$TSA_URL" -o order-7
 ///
-/// The directory gets proof.cmtp, proof.cmtp.stamp and proof.cmtp.asice. If a piece is missing, the command
-/// keeps the others and explains the risk. Run it again to add the rest. It ends with the output of
-/// `cmtp verify`, so check that this is the call that you mean.
+/// The directory gets proof.cmtp, proof.cmtp.stamp and proof.cmtp.asice. If an item of evidence is
+/// missing, the command keeps the others and explains the risk. Run it again to add the rest. It ends
+/// with the output of `cmtp verify`, so check that this is the call that you mean.
 ///
 /// The files beside a stored proof are copied too. For a .cmtp.part file, the command also fetches the
-/// ended call.
+/// proof of the finished call.
 ///
-/// Exit codes: 0 success, 1 a piece is missing, 2 usage error, 3 the node is unreachable or does not
-/// serve the proof, 4 the proof is invalid, or has another response.
+/// Exit codes: 0 success, 1 an item is missing, 2 usage error, 3 the node is unreachable or does not
+/// serve the proof, 4 the proof is invalid, or its response differs from yours.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Collect {
@@ -64,7 +64,7 @@ pub(crate) struct Collect {
     /// Header with the API's own credentials, if the link needs it; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = header::field)]
     headers: Vec<Field>,
-    /// File with the body that you received, which the proof must have.
+    /// File with the response body that you received. It must match the body in the proof.
     #[arg(long, value_name = "FILE")]
     response: Option<String>,
     /// URL of a timestamp authority. See `cmtp stamp`.
@@ -76,7 +76,8 @@ pub(crate) struct Collect {
     /// DID of the node, or ID of the fleet [default: the one that the domain had at its first use]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
-    /// Time to wait for each of the node's pieces, such as 30s or 5m.
+    /// Time to wait for each item from the node (inclusion proof, timestamp and export), such as 30s or
+    /// 5m.
     #[arg(long, value_name = "TIME", default_value = "90s", value_parser = cmtp_client::text::duration)]
     timeout: Duration,
     #[command(flatten)]

@@ -101,8 +101,8 @@ pub(crate) struct Door {
     /// door rejects or cannot deliver are only in its log.
     #[arg(long)]
     open: bool,
-    /// Limit reads to this pattern, such as 'orders/v1/**'; may be repeated. A name needs one pattern for
-    /// itself and one for its target.
+    /// Limit reads to this pattern, such as 'orders/v1/**'; may be repeated. To call a registered name,
+    /// give one pattern for the name and one for its target.
     #[arg(long = "read", alias = "scope", value_name = "PATTERN", value_parser = read_pattern)]
     scope: Vec<ScopePattern>,
     /// Allow writes to this pattern, such as 'orders/**'; may be repeated.
@@ -134,8 +134,8 @@ struct KeepArgs {
     /// Directory for the proofs [default: proofs/API in CMTP_HOME]
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Disk space for the proofs, at least 1MB. The oldest are removed beyond it, and one proof
-    /// may use a quarter [default: no limit]
+    /// Disk space for the proofs, at least 1MB. When it is full, the oldest proofs are removed. One
+    /// proof may use a quarter of it [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = text::size)]
     keep_max: Option<u64>,
     /// Age at which a proof is removed, such as 12h or 365d [default: never]

@@ -28,12 +28,13 @@ use crate::{inclusion, stamps};
 
 /// Add the node's log inclusion proof to a saved exchange.
 ///
-/// This is `cmtp call --receipt proof` for a response that was saved with only the node's promise.
-/// If the node has replaced a compromised key, the proof shows that the seal predates the
-/// compromise, so `cmtp verify` reports authentic again.
+/// This is `cmtp call --receipt proof` for a response that was saved without an inclusion proof. Such a
+/// file has only the node's signed promise to log the response. If the node has replaced a compromised
+/// key, the proof shows that the seal predates the compromise, so `cmtp verify` reports authentic
+/// again.
 ///
-/// Cosignatures are never discarded. A file that has some changes only to gain a witness or to become
-/// authentic again, and is first copied to FILE.old.
+/// Cosignatures are never discarded. If a file has cosignatures, the command changes it only to add a
+/// witness or to make it authentic again, and first copies it to FILE.old.
 ///
 /// With --stamped, the node's own timestamp of its log is also added to FILE.stamp.
 ///

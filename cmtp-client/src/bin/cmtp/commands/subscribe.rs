@@ -58,7 +58,8 @@ pub(crate) struct Sub {
     /// Print each event as JSON, with its number, time and publisher.
     #[arg(long)]
     json: bool,
-    /// Join this group; each event goes to one member at a time, until one completes it.
+    /// Join this group; each event goes to one member at a time, and is redelivered until a member has
+    /// processed it successfully.
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
     group: Option<String>,
     #[command(flatten)]

@@ -62,14 +62,16 @@ use crate::{did_web, inclusion, terminal};
 /// also has the target, the names of secret headers and the grade of each layer.
 ///
 /// For an .asice file from `cmtp export`, it checks the signature, the name and hash of each file, and
-/// that the statement describes the proof in it. The verdict is then that of the proof. If you know no
-/// node, or it has disowned its key, a signer that --export-roots confirms makes it "accepted" (exit 0).
+/// that the statement describes the proof in it. The verdict is then that of the proof. If you trust no
+/// node yet, or the node has declared its key stolen, the verdict is "accepted" (exit 0) provided that
+/// --export-roots confirms the export's signer.
 ///
 /// For a streamed upload, a WebSocket or full-duplex gRPC, the output has the length and SHA-256 of
-/// the caller's input. It says if part of that is only hashed, or if it has no last piece.
+/// the caller's input. It also says if the file has only hashes of part of that input, or if the input
+/// did not end.
 ///
-/// For a forwarded request, two lines say which layers the node and its peer vouch for. Without a
-/// response from the peer, the file is only the node's claim; --peer rejects such a file.
+/// For a forwarded request, two lines say which layers the node attests and which its peer attests.
+/// Without a response from the peer, the file is only the node's claim; --peer rejects such a file.
 ///
 /// For a file from `cmtp claim`, the output says what it shows and what it does not, and lists its
 /// responses. It exits 5 unless all of them are authentic.
@@ -111,7 +113,7 @@ pub(crate) struct Verify {
     /// lists that the node sent you.
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
-    /// The fleet's roster, which names its revoked nodes. That of your last audit applies too.
+    /// The fleet's roster, which names its revoked nodes. The roster from your last audit applies too.
     #[arg(long, value_name = "FILE", requires = "pin")]
     roster: Option<String>,
     #[command(flatten)]

@@ -29,7 +29,8 @@ pub(super) struct Source {
     /// A node's data directory, or an archive: a directory or s3://BUCKET/PREFIX [default: that of cmtpd]
     #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_node_data(), hide_default_value = true)]
     pub(super) path: PathBuf,
-    /// File with the keys of an archive's records, or their own place in S3.
+    /// File with the keys of an archive's records, or their S3 URL if they are stored apart from the
+    /// archive.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Read only this node of a fleet.

@@ -21,7 +21,8 @@ use crate::terminal::say;
 /// changed. All files are durable when the command exits.
 ///
 /// Erasure does not reach an export: anyone with the archive and its keys can read a message that
-/// the node later redacts or expires. Protect the keys like the messages, and keep them no longer.
+/// the node later redacts or expires. Protect the keys like the messages, and delete them when the
+/// messages must be deleted.
 ///
 ///   cmtp audit export ~/.local/share/cmtpd archive
 ///   cmtp audit export ~/.local/share/cmtpd archive --with-keys archive.keys

@@ -45,8 +45,8 @@ use crate::terminal::say;
 /// have the further column `node`.
 ///
 /// A write to the key-value store has the method PUT, DELETE or BATCH. Other requests without an
-/// HTTP method are GET or POST. A note counts the requests that were left out because they are below
-/// a --target.
+/// HTTP method are GET or POST. A --target does not match longer targets or paths unless it ends in **,
+/// and a note counts the requests that were omitted for that reason.
 ///
 /// A warning counts the requests that might match, but were not fully searched: a body is hashed,
 /// damaged, binary data such as a PDF file, or too large. A note counts the erased and expired ones.
@@ -73,7 +73,7 @@ pub(crate) struct Search {
     /// Print one JSON object per request.
     #[arg(long, conflicts_with = "csv")]
     json: bool,
-    /// Print CSV with a header. No cell is a formula for a spreadsheet.
+    /// Print CSV with a header. Cells are escaped so that a spreadsheet does not run them as formulas.
     #[arg(long)]
     csv: bool,
 }

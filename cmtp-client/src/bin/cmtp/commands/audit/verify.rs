@@ -98,8 +98,8 @@ pub(crate) struct Verify {
     /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
-    /// File with the keys of an archive's records, or their own place in S3; without the keys, messages
-    /// are not read.
+    /// File with the keys of an archive's records, or their S3 URL if they are stored apart from the
+    /// archive. Without the keys, messages are not read.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Audit only this node of a fleet.

@@ -21,7 +21,8 @@ use crate::terminal::{self, printable};
 
 /// Upload code to a node, and create a contract that you own.
 ///
-/// This needs a scope that names code: --write '0xA:code:**'. A contract's name is never released.
+/// Your session or token needs a write pattern that starts with 0xA:code:, such as --write
+/// '0xA:code:**'. A broader wildcard is not enough. A contract's name is never released.
 ///
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter greeter
 ///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable

@@ -29,7 +29,7 @@ use crate::terminal;
 /// Every --at is tried, even if an earlier one fails. It does not default to CMTP_URL.
 ///
 /// Exit codes: 0 success, 1 rejected by a node, 2 no such persona, its root is on another device,
-/// or the file can't be written, 3 connection or trust error. With several nodes, the highest
+/// or the file can't be written, 3 connection or trust error. With several nodes, the highest exit code
 /// applies.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]

@@ -44,7 +44,7 @@ use crate::terminal::{self, say};
 ///   cmtp batch cmtp://127.0.0.1/0x001 changes.txt
 ///   printf 'put color blue\ndel size\n' | cmtp batch cmtp://127.0.0.1/0x001
 ///
-/// You need write access to each key, and to the address as you name it here.
+/// You need write access to each key, and to the parent address in the URL, such as 0x001.
 ///
 /// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
 /// error.

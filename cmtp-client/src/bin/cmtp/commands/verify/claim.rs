@@ -15,7 +15,8 @@ use crate::exit::{Exit, Failure, Outcome};
 /// The options that apply only to a claim.
 #[derive(Args)]
 pub(super) struct ExpectedClaim {
-    /// Required for a claim: the text that you asked its maker to pass as --for. Another text exits 4.
+    /// Required for a claim: the text that you asked its maker to pass as --for. Exits 4 if the claim
+    /// has a different text.
     #[arg(long = "for", value_name = "TEXT", value_parser = parse_reader)]
     reader: Option<String>,
     /// Accept a claim that counts several responses for the same path.

@@ -30,11 +30,11 @@ pub(super) struct ExpectedRequest {
     #[arg(short, long, value_name = "TEXT", requires = "asked", allow_hyphen_values = true)]
     data: Option<String>,
     /// A file of any size with the body that you sent, or - for standard input. It also works on
-    /// its own. Another body exits 4, and so does an upload that did not end.
+    /// its own. Exits 4 if the body differs, or if the upload did not end.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     body: Option<String>,
     /// A file with the body of the response that you received, or - for standard input. It may be
-    /// compressed or not. Another body exits 4, and one that can't be compared exits 5.
+    /// compressed or not. Exits 4 if the body differs, and 5 if it can't be compared.
     #[arg(long, value_name = "FILE")]
     response: Option<String>,
     /// The request's message id, or its Idempotency-Key at a door without --for. An older response to the same request exits 4.
