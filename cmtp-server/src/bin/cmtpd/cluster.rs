@@ -129,11 +129,12 @@ enum Command {
     ///
     /// Members use the settings in the journal, and do not watch their files. This command shows how
     /// this machine's policies, peers and --config differ from those settings, asks each member
-    /// whether it can use the new ones, and commits them. Without --config, the configuration stays.
-    /// The policies or peers stay if this machine has no such directory.
+    /// whether it can use the new ones, and commits them. Without --config, the configuration is
+    /// unchanged. The policies or peers are unchanged if this machine has no directory for them.
     ///
     /// Each member has its own listen, threads, data, bus, `[http]`, `[https]`, `[limits]`, `[policy]`,
-    /// `[timestamp]`, `[export]` and journal.segment-bytes, which it reads at its start.
+    /// `[timestamp]`, `[export]`, `[archive]`, access-log and journal.segment-bytes, which it reads at
+    /// its start.
     ///
     ///   cmtpd cluster apply --config /etc/cmtpd.toml
     ///   cmtpd cluster apply --dry-run

@@ -29,9 +29,9 @@ use crate::terminal::{confirm, note, print_line};
 /// Erasing a message destroys its encryption keys, so it can never be read again. All entries,
 /// receipts and checkpoints stay valid, and a new entry records the erasure. There are two degrees:
 ///
-///   --redact   destroys fields, bodies and the recorded response. The layer
-///              cores remain, and still prove author, time and integrity.
-///   --forget   also destroys the cores. Only the entry remains: type, status,
+///   --redact   destroys fields, bodies and the recorded response. Each layer's
+///              author, time and hashes remain, and can still be verified.
+///   --forget   also destroys that metadata. Only the entry remains: type, status,
 ///              time, message ID and seal.
 ///
 /// Identify each message by its seal, by the index of one of its entries, or by its ID, as shown by
@@ -62,7 +62,8 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
 /// An open WebSocket, upload or gRPC call can't be erased. If one is selected, the command erases
-/// the rest and exits 1. It names the caller and the command that ends the call. Then repeat it.
+/// the rest and exits 1. It names the caller and the command that ends the call. End the call, and then
+/// repeat the erasure.
 ///
 /// --user erases the calls of one user of the HTTPS listener or of a shared door. It ends their open
 /// streams and duplex calls, but does not remove their API key or erase the access log. For a door's

@@ -51,8 +51,9 @@ enum Command {
         /// File to create.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Time without a report after which a node counts as gone, from 9s to 90s. The nodes report and stop
-        /// their uploads sooner too. It can't be changed later, and the default suits a real storage.
+        /// Time without a status report after which a node counts as down, from 9s to 90s. With a
+        /// shorter time, the nodes also report more often and stop their uploads sooner. It can't be
+        /// changed later, and the default suits production storage.
         #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = silence)]
         silence: Duration,
         #[command(flatten)]
@@ -60,8 +61,10 @@ enum Command {
     },
     /// List the nodes, and exit 1 if anything is pending or wrong.
     ///
-    /// That is a node that waits, is silent, can't start or has other API keys, policies or blocks, a stopped
-    /// node with calls beyond retention.age, an erasure that some node has not done, or a maintenance job that has found damage, or has not run for five minutes.
+    /// It exits 1 if a node is waiting, has stopped reporting, can't start, or has different API keys,
+    /// policies or blocked users. It also exits 1 if a stopped node has calls older than retention.age,
+    /// if a node has not finished an erasure, or if the maintenance job has found damage or has not run
+    /// for five minutes.
     ///
     ///   cmtpd fleet status --config cmtpd.toml --api-keys orders.json
     #[command(verbatim_doc_comment)]
@@ -88,7 +91,7 @@ enum Command {
         /// The user, such as corp/ada or api_key/acme.
         #[arg(value_parser = text::user)]
         user: String,
-        /// Let the user in again.
+        /// Unblock the user.
         #[arg(long)]
         lift: bool,
         #[command(flatten)]
@@ -100,16 +103,16 @@ enum Command {
     /// Remove a node for good. Its proofs and links stay valid.
     ///
     /// Stop the node first. The command audits its archive, and fails if an entry is missing or damaged.
-    /// A node that did not stop cleanly is listed as lost, once it has been silent, by default for 90 seconds. Its name is
-    /// then free for a new node.
+    /// A node that did not stop cleanly is listed as lost, once it has sent no report for the time set
+    /// by `cmtpd fleet init --silence`, by default 90 seconds. Its name is then free for a new node.
     ///
     ///   cmtpd fleet retire api-3 --config cmtpd.toml --key fleet.key
     #[command(verbatim_doc_comment)]
     Retire {
         /// The node's name or number.
         node: String,
-        /// Its keys may be stolen. For verifiers who have the roster, its proofs then count only with an
-        /// inclusion proof from a later `cmtp audit show --save`.
+        /// Treat the node's keys as stolen. Verifiers who have the roster then accept its proofs only
+        /// with an inclusion proof from a later `cmtp audit show --save`.
         #[arg(long)]
         revoke: bool,
         /// Skip the confirmation prompt.
@@ -120,14 +123,14 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Continue after a lost bucket, although a node has not started.
+    /// Recover from the loss of the S3 bucket without waiting for every node to start.
     ///
     /// Each node stores the roster, and the maintenance job continues from those copies by itself. It waits if a
     /// node's copy is missing, or if the newest is over an hour old. First start every node that has its volume.
     /// A block, an erasure or a retirement that only another node knows of is missing until that node starts.
     ///
-    /// The command also cancels each open erasure whose order was lost, and clears the warning about a node that has
-    /// missed erasures. Repeat those erasures first.
+    /// The command also cancels each unfinished erasure whose request file is missing from the bucket,
+    /// and clears the warning about a node that has missed erasures. Repeat those erasures first.
     ///
     ///   cmtpd fleet recover --config cmtpd.toml --key fleet.key
     #[command(verbatim_doc_comment)]

@@ -72,9 +72,10 @@ enum Command {
 ///
 /// Nothing is changed, and the node need not be running. An error gives the file, the line and the
 /// fix. A warning names each group that no caller can be in. The groups are compared with the
-/// members of the running node and, with --config, with its identity providers. Another names each
-/// `forbid` that stops a shared door although it has an exception for users, or that a name at
-/// a peer evades.
+/// members of the running node and, with --config, with its identity providers. Another warning names
+/// each `forbid` that exempts some users but still blocks the shared door through which they call. A
+/// third names each `forbid` on a peer's target that callers can bypass with a name that the peer
+/// resolves.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/

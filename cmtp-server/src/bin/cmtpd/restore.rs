@@ -24,16 +24,16 @@ use crate::terminal::note;
 /// Restore a node or a cluster from a backup or an archive.
 ///
 /// Stop the node, or all members, first. The backup is copied into the data directory, whose old
-/// content moves to a subdirectory. Everything since the backup is lost, but whatever the old content
-/// shows as removed, revoked or erased stays so. Saved proofs stay valid, and clients, peers and auditors
-/// learn of the restore from the node's new log.
+/// content moves to a subdirectory. Everything since the backup is lost, but removals, revocations and
+/// erasures that the old content records stay in force. Saved proofs stay valid, and clients, peers and
+/// auditors learn of the restore from the node's new log.
 ///
 /// If --config has an archive in S3, the journal is continued from there, and only the entries that
 /// were not uploaded are lost. The backup then provides the keys and the settings.
 ///
 /// With s3://BUCKET/PREFIX in place of a backup, everything comes from the archive, and the settings are
 /// written to restored.toml in the data directory. The command fails while the node still reports to
-/// its archive. After a crash, it waits up to a minute to see that.
+/// its archive. After a crash, it waits up to a minute to confirm that the reports have stopped.
 ///
 /// The command signs a new key list, so it needs the root key. The backup of a cluster member becomes
 /// a single node: start it, run `cmtpd cluster init`, and join new members.

@@ -80,8 +80,8 @@ pub(crate) struct Serve {
     api: Vec<(ApiName, String)>,
     /// Store only hashes of the requests and responses at this path of --api, such as /login; may be repeated.
     ///
-    /// A final * matches any rest, and an earlier one any one segment. In a configuration file, use
-    /// withhold-request and withhold-response.
+    /// A * at the end matches the rest of the path, and a * elsewhere matches one segment. In a
+    /// configuration file, use withhold-request and withhold-response.
     #[arg(long, value_name = "PATH", requires = "api")]
     withhold: Vec<String>,
     #[command(flatten)]
@@ -124,13 +124,15 @@ pub(crate) struct Serve {
     follow_log: bool,
     /// Start a new node even if archive.url has the archive of another.
     ///
-    /// Erasure and retention do not reach the other node's calls. After a lost disk, use `cmtpd restore`.
+    /// Erasure and retention do not apply to the other node's archived calls. After a lost disk, use
+    /// `cmtpd restore`.
     #[arg(long)]
     new_identity: bool,
     /// Start a single node or a cluster even if its archive cannot be read.
     ///
-    /// Without this, the node waits for the storage. With it, an older copy of the data directory accepts
-    /// removed API keys and signs a second history, until it reaches the storage.
+    /// Without this, the node waits for the storage. With it, an older copy of the data directory
+    /// accepts removed API keys and signs a log that conflicts with the archived one, until the node
+    /// can reach the storage.
     #[arg(long, env = "CMTPD_SKIP_ARCHIVE_CHECK", value_parser = clap::builder::FalseyValueParser::new())]
     skip_archive_check: bool,
     /// Interpret contracts instead of compiling them. A build without the wasmtime feature always

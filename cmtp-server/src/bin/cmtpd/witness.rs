@@ -34,7 +34,8 @@ use crate::terminal::{self, print_line};
 ///   quorum none
 ///
 /// A restored node starts a new log. The witness cosigns it only if it has every entry that the
-/// witness cosigned before. Otherwise the witness logs the policy line that accepts the loss.
+/// witness cosigned before. Otherwise the witness logs a line that you can add to the policy file to
+/// accept the loss.
 ///
 /// Start the witness, or print its key. --json requires --vkey.
 ///

@@ -37,8 +37,9 @@ pub(crate) struct Key {
 enum Command {
     /// Create an API key and print it. It can't be shown again.
     ///
-    /// Policies see the user Persona::"api_key/NAME", in Group::"api_key/GROUP" for each group. The
-    /// policy from the first start permits the group that is named like the API.
+    /// Policies see the user Persona::"api_key/NAME", in Group::"api_key/GROUP" for each group. When
+    /// the node or a door first serves an API, it creates a policy that gives access to the group with
+    /// the API's name. That is a key's default group.
     ///
     ///   cmtpd api-key add billing --for orders
     ///   cmtpd api-key add dashboard --for orders --group readers
@@ -54,10 +55,12 @@ enum Command {
         /// Give an existing user a second key. Once they use it, remove the first with --old.
         #[arg(long, conflicts_with = "group")]
         next: bool,
-        /// End of the key: a period such as 90d, a time such as 2030-01-31 (0:00 UTC), or never [default: never]
+        /// Expiry of the key: a period such as 90d, a time such as 2030-01-31 (0:00 UTC), or never
+        /// [default: never]
         ///
-        /// The key then gets 401, and its streams end. An expiry can't be changed, so extend a user's access
-        /// with --next. If the first key has an expiry, --next needs this option.
+        /// After that, requests with the key get 401, and its streams end. An expiry can't be changed,
+        /// so extend a user's access with --next. If the first key has an expiry, --next needs this
+        /// option.
         #[arg(long, value_name = "PERIOD|TIME")]
         expires: Option<Expiry>,
         #[command(flatten)]

@@ -62,7 +62,8 @@ pub(super) struct Serve {
     /// Origin whose web pages may call the API, or * for all; may be repeated.
     #[arg(long, value_name = "ORIGIN")]
     cors: Vec<WebOrigin>,
-    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; may be repeated.
+    /// Address or network of a proxy whose X-Forwarded-For and X-Forwarded-Proto headers are trusted;
+    /// may be repeated.
     #[arg(long, value_name = "CIDR")]
     proxy: Vec<ProxyNetwork>,
     /// Expect a PROXY header, of version 1 or 2, from each --proxy in place of those headers.
@@ -71,7 +72,7 @@ pub(super) struct Serve {
     /// Time after which a connection without requests is closed [default: 75s, and 620s for a proxy's]
     #[arg(long, value_name = "DURATION", value_parser = idle_timeout)]
     idle_timeout: Option<Duration>,
-    /// Time after a stop signal in which the health checks fail, and all calls are served.
+    /// Time to keep serving calls after a stop signal, while the health checks already fail.
     #[arg(long, value_name = "DURATION", value_parser = stop_delay, default_value = "0s")]
     stop_delay: Duration,
     /// Requests a second for each user; a burst may have twice as many [default: 50]
@@ -83,8 +84,8 @@ pub(super) struct Serve {
     /// Bytes that each user may transfer a day, at least 1MB [default: 10GiB]
     #[arg(long, value_name = "SIZE", value_parser = text::size)]
     daily_bytes: Option<u64>,
-    /// Disk space for the proofs, at least 1MB. Beyond it, the user with the most loses their
-    /// oldest [default: 1GiB]
+    /// Disk space for the proofs, at least 1MB. When it is full, the door removes the oldest proofs of
+    /// the user who uses the most space [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = text::size)]
     keep_max: Option<u64>,
     /// Age at which a proof is removed, such as 12h or 30d.

@@ -28,10 +28,12 @@ use crate::terminal::{confirm, note};
 ///   cmtpd fleet erase --text zoe@example.com --ignore-case --config cmtpd.toml --key fleet.key
 ///   cmtpd fleet erase --user api_key/acme --config cmtpd.toml --key fleet.key
 ///
-/// With only --user, remove the user's API key first, because a node waits until it no longer has it.
+/// With only --user, remove the user's API key first, because a node postpones the erasure while it
+/// still has that key.
 ///
 /// The command does not wait for the nodes, and `cmtpd fleet status` exits 1 until the erasure is done. If a
-/// message can't be fully searched, the command lists it, orders the rest and exits 1.
+/// message can't be fully searched, the command lists it, requests the erasure of the other messages
+/// and exits 1.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,

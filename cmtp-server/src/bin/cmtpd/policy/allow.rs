@@ -27,8 +27,9 @@ use crate::terminal::note;
 /// Give a group, a user or a caller access to a target or an API's path, and all below it.
 ///
 /// The command adds an ordinary policy to allow.cedar in the node's policy directory, and waits until
-/// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS) unless you pass --write,
-/// or a write form such as 0xSW:shop. A name from the configuration is permitted together with its target.
+/// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS, QUERY) unless you pass
+/// --write, or a write form such as 0xSW:shop. A name from the configuration is permitted together with
+/// its target.
 ///
 /// An API key that was created without --group already has access to its whole API. The first policy for an
 /// API ends the access that `cmtpd serve --api` gives to all callers on its own machine.
@@ -61,7 +62,8 @@ pub(super) struct Allow {
     /// Also allow writes, such as POST and DELETE, WebSockets and MCP's tool calls.
     #[arg(long)]
     write: bool,
-    /// Remove what this command has allowed them for exactly this target. Other policies may still allow it.
+    /// Remove the access that `cmtpd policy allow` gave this group, user or caller to exactly this
+    /// target. Other policies may still allow it.
     #[arg(long, conflicts_with = "write")]
     remove: bool,
     #[command(flatten)]

@@ -23,9 +23,10 @@ use crate::{error_chain, owner};
 pub(super) struct HttpsFlags {
     /// Serve the API over HTTPS under this host name, such as api.example.com or localhost:8443.
     ///
-    /// If several APIs have no host name, repeat the flag as in --https orders=orders.example.com. For
-    /// localhost, the node makes its own certificate and listens only on this machine. Create API keys with
-    /// `cmtpd api-key add`. The value `off` overrides `[https]` and `console` in the configuration file.
+    /// Without API=, the host name goes to the one API that has none yet. If there are several such
+    /// APIs, pass the flag once for each, as in --https orders=orders.example.com. For localhost, the
+    /// node makes its own certificate and listens only on this machine. Create API keys with `cmtpd
+    /// api-key add`. The value `off` overrides `[https]` and `console` in the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
@@ -55,7 +56,7 @@ pub(super) struct HttpsFlags {
 enum Auth {
     /// Callers need an API key of the node, or the token of an identity provider
     Node,
-    /// Every request reaches the API, which checks its own credentials as before
+    /// Every request reaches the API, which authenticates its callers itself
     Api,
 }
 
