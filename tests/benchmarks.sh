@@ -39,7 +39,7 @@ fleet_speed() {
     CMTP_BIN="$CARGO_TARGET_DIR/release" tests/interop/fleet/run speed.py 9>&-
 }
 
-named_suite claims-speed "the time to make and verify a claim, and the cost of a value and an amount to a route"
+named_suite claims-speed "the time to make and verify a claim, and the cost of a route's values and amounts settings"
 claims_speed() {
     tests/install door-speed
     cargo build --release --workspace --locked --bins
@@ -52,26 +52,26 @@ flood() {
     "$CMTP_BIN/flood" "$CMTP_BIN/cmtpd" "$CMTP_BIN/cmtp"
 }
 
-named_suite denials "the CPU time of a denied request with each header that the node interprets, beside a plain one"
+named_suite denials "the CPU time of a denied request with each header that the node interprets, compared with a plain one"
 denials() {
     tests/install denials
     cargo build --release --workspace --locked --bins
     "$CMTP_APPS/denials-python/bin/python" -B tests/bench/denials.py "$CARGO_TARGET_DIR/release" ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"} 9>&-
 }
 
-named_suite greedy "the share that one greedy caller leaves to others, for five minutes"
+named_suite greedy "the share of a node that other callers get while one caller overloads it for five minutes"
 greedy() {
     build_tool greedy
     "$CMTP_BIN/greedy" ${seconds:+--seconds "$seconds"}
 }
 
-named_suite stalled "memory and write rate beside 1,000 stalled subscribers"
+named_suite stalled "memory and write rate with 1,000 stalled subscribers"
 stalled() {
     build_tool stalled
     "$CMTP_BIN/stalled"
 }
 
-named_suite engines "contract calls compared with bare wasmtime, and State writes beside hostile modules"
+named_suite engines "contract calls compared with bare wasmtime, and State writes while hostile modules run"
 engines() {
     tests/install contracts
     build_tool engines
@@ -87,7 +87,7 @@ jetstream_loss() {
     "$CMTP_BIN/jetstream_loss"
 }
 
-named_suite cluster-bench "three members beside one node and beside etcd, and a new member's catch-up"
+named_suite cluster-bench "three members compared with one node and with etcd, and a new member's catch-up"
 cluster_bench() {
     tests/install etcd
     cargo build --release --workspace --locked --bins
@@ -95,7 +95,7 @@ cluster_bench() {
     python3 tests/bench/cluster.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/etcd/etcd"
 }
 
-named_suite door-speed "a shared door beside nginx, and a gRPC call through it beside a direct one"
+named_suite door-speed "a shared door compared with nginx, and a gRPC call through it compared with a direct one"
 door_speed() {
     tests/install door-speed
     cargo build --release --workspace --locked --bins
@@ -103,7 +103,7 @@ door_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite gateways "the node's HTTPS listener beside nginx, Caddy and Traefik"
+named_suite gateways "the node's HTTPS listener compared with nginx, Caddy and Traefik"
 gateways() {
     tests/install gateways
     cargo build --release --workspace --locked --bins
@@ -111,7 +111,7 @@ gateways() {
         --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite inline-speed "HTTPS calls that return their proof, directly and through a door, beside plain ones; and the bytes added"
+named_suite inline-speed "HTTPS calls that return their proof, directly and through a door, compared with plain ones; and the bytes added"
 inline_speed() {
     tests/install door-speed
     cargo build --release --workspace --locked --bins
@@ -119,7 +119,7 @@ inline_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite callers "a thousand callers beside one, over HTTPS and from QUIC to NATS"
+named_suite callers "a thousand callers compared with one, over HTTPS and from QUIC to NATS"
 callers() {
     tests/install python system gateways
     build_tool quic_callers
@@ -145,7 +145,7 @@ console_speed() {
     python3 -B tests/bench/console.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/shop"
 }
 
-named_suite segments "the segments that a search, an erasure, a start and retention open in journals of 100 to 10,000"
+named_suite segments "the number of segment files that a search, an erasure, a start and retention open, in journals of 100 to 10,000 segments"
 segments() {
     tests/install python system
     cargo build --release --workspace --locked --bins
@@ -153,7 +153,7 @@ segments() {
         "$CMTP_VENV"/lib/python*/site-packages/libfaketime/vendor/libfaketime/src/libfaketimeMT.so.1
 }
 
-named_suite screenshot "renews docs/images/console.png"
+named_suite screenshot "regenerates docs/images/console.png"
 screenshot() {
     tests/install python javascript browser
     cargo build --profile test --workspace --locked --bins
@@ -178,19 +178,19 @@ idle_websockets() {
     duplex_script idle_websockets.py ${seconds:+--seconds "$seconds"}
 }
 
-named_suite duplex-speed "WebSocket round trips and an upload of 1 GiB beside Caddy"
+named_suite duplex-speed "WebSocket round trips and an upload of 1 GiB compared with Caddy"
 duplex_speed() {
     tests/install gateways
     duplex_script duplex.py "$CARGO_TARGET_DIR/gateways/bin" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite mesh-speed "a forwarded call beside a direct signed call"
+named_suite mesh-speed "a forwarded call compared with a direct signed call"
 mesh_speed() {
     cargo build --release --workspace --locked --bins
     python3 -B tests/bench/mesh.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite sdk-speed "the Python and Node.js packages beside grpcio and grpc-js"
+named_suite sdk-speed "the Python and Node.js packages compared with grpcio and grpc-js"
 sdk_speed() {
     tests/install parity javascript
     cargo build --release --workspace --locked --lib --bins

@@ -8,7 +8,7 @@ long_suite() {
     about["$1"]="(with --all) $2"
 }
 
-long_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, in both engines"
+long_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, both compiled and interpreted"
 cosmwasm() {
     tests/install cosmwasm
     cargo build --profile test --workspace --locked --bins --test all
@@ -37,21 +37,21 @@ https_released() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --ignored
 }
 
-long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, destroys a filter by an erasure, and refuses a pruned journal"
+long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, destroys a filter in an erasure, and rejects a pruned journal"
 nats_released() {
     tests/install python released-console
     cargo build --profile test --workspace --locked --bins --test all
     CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: api::https::console::filters:: compat:: --ignored
 }
 
-long_suite https-proxies "clients and a node with Squid as the only way out, and a node behind nginx, Caddy, HAProxy and Varnish; as root"
+long_suite https-proxies "clients and a node that reach the network only through Squid, and a node behind nginx, Caddy, HAProxy and Varnish; as root"
 https_proxies() {
     tests/install parity javascript https-proxies released
     cargo build --profile test --workspace --locked --lib --bins --test all
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/interop/proxies/run 9>&-
 }
 
-long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the listener and a caller's door"
+long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the HTTPS listener and cmtp door"
 mcp() {
     tests/install parity mcp released
     cargo build --profile test --workspace --locked --bins --test all
@@ -65,7 +65,7 @@ apps() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --skip duplex_apps:: --ignored 9>&-
 }
 
-long_suite duplex "websockets, ws, Socket.IO, Chromium, etcdctl and grpcio, called directly and through all three listeners"
+long_suite duplex "websockets, ws, Socket.IO, Chromium, etcdctl and grpcio, called directly and through the HTTPS listener, cmtp door and a shared door"
 duplex() {
     tests/install duplex browser grpc
     cargo build --profile test --workspace --locked --bins --test all
@@ -78,14 +78,14 @@ duplex_limit() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- api::duplex::pieces:: --ignored 9>&-
 }
 
-long_suite grpc-go "grpc-go sends 5,000 short messages on each of 30 new connections, directly and through all three listeners"
+long_suite grpc-go "grpc-go sends 5,000 short messages on each of 30 new connections, directly and through the HTTPS listener, cmtp door and a shared door"
 grpc_go() {
     tests/install grpc-go
     cargo build --profile test --workspace --locked --bins --test all
     python3 -B tests/bench/grpc_go.py "$CMTP_BIN" "$CARGO_TARGET_DIR/grpc-go/grpc-go" 9>&-
 }
 
-long_suite nats-micro "micro services in Python, Node.js and Go answer over QUIC and HTTPS, and appear in the console, as their guide says"
+long_suite nats-micro "micro services in Python, Node.js and Go respond over QUIC and HTTPS, and appear in the console, as their guide says"
 nats_micro() {
     tests/install python javascript nats-micro
     cargo build --profile test --workspace --locked --bins --test all
@@ -132,7 +132,7 @@ fleet() {
     tests/interop/fleet/all 9>&-
 }
 
-long_suite minio "archives and restores on MinIO, over TLS with a private authority; as root"
+long_suite minio "archives and restores on MinIO, over TLS with a private certificate authority; as root"
 minio() {
     tests/install python minio
     cargo build --profile test --workspace --locked --bins --test all
@@ -150,7 +150,7 @@ mirror() {
     PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
 }
 
-long_suite mesh-release "the cmtp of the last release without forwarding calls a peer, and verifies each shape of proof"
+long_suite mesh-release "the cmtp of the last release without forwarding calls a peer, and verifies each kind of proof"
 mesh_release() {
     local before="$CARGO_TARGET_DIR/before-mesh"
     rm -rf "$before" && mkdir "$before"
@@ -242,7 +242,7 @@ years() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" tests/interop/fleet/run years.py 9>&-
 }
 
-long_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
+long_suite unrest "a soak test: an hour of injected failures of NATS, clock, disk, log and identity provider"
 unrest() {
     tests/install python system
     build_tool unrest test
