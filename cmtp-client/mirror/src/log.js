@@ -146,7 +146,7 @@ export class LogCopy {
     const [before, now] = [accepted, conflicting].map((it) => parseCheckpoint(it).size);
     return new Fatal(
       Exit.INVALID,
-      `log ${log} did not only grow: its tree of ${now} entries does not extend the mirrored one of ${before}. ` +
+      `log ${log} conflicts with the mirrored copy: its tree of ${now} entries does not extend the mirrored one of ${before}. ` +
         `Both checkpoints are in ${directory}; show them to the node's operator`,
     );
   }

@@ -217,7 +217,7 @@ for (const { name, first, second } of [
     shown = "other";
     mirror = await world.serve([], url);
     assert.equal(await mirror.exitCode(), 4);
-    const [, folder] = await mirror.says(/log 0 did not only grow.* are in \S+(\/evidence\/\S+);/);
+    const [, folder] = await mirror.says(/log 0 conflicts with the mirrored copy.* are in \S+(\/evidence\/\S+);/);
     const evidence = (name) => fs.readFileSync(world.path(`mirror${folder}/${name}`));
     const [accepted, conflicting] = [evidence("accepted"), evidence("conflicting")];
     assert(covers(accepted, checkpoint.size));
@@ -227,7 +227,7 @@ for (const { name, first, second } of [
     await swap();
     mirror = await world.serve();
     assert.equal(await mirror.exitCode(), 4);
-    await mirror.says(/log 0 did not only grow/);
+    await mirror.says(/log 0 conflicts with the mirrored copy/);
 
     const keeper = await world.keep(mirror.key, "mirror");
     assert.deepEqual(await world.until(() => get(keeper, `${folder}/conflicting`)), conflicting);

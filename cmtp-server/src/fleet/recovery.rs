@@ -60,7 +60,7 @@ impl Fleet {
         for id in self.erasures_without_order(&rosters)? {
             let id = id.to_string();
             doubts.push(format!(
-                "erasure {id:.8} has lost its order, so it is cancelled and must be repeated"
+                "the request file of erasure {id:.8} is missing, so the erasure is cancelled and must be repeated"
             ));
         }
         if let Some(newest) = &rosters.newest {

@@ -250,7 +250,7 @@ class Frozen(Single):
             self.node.start().call(self.bob)
             self.node.stop()
             self.assertEqual(self.storage.frozen(), cold)
-            self.assertNotIn("frozen", self.node.log.read_text())
+            self.assertNotRegex(self.node.log.read_text(), "frozen|cold storage")
 
     def test_a_start_needs_the_claim_or_the_checkpoint(self):
         # [ARC-4]

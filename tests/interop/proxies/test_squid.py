@@ -143,8 +143,8 @@ def test_a_shared_door_gets_no_call(servers, caller_of, name, programs):
     caller = caller_of(site)
     for command in ["call", f"{site.url}/v1/orders", "--data", "{}"], ["door", site.url, "--listen", "127.0.0.1:0"]:
         failed = caller.attempt(*command, "--pin", site.did)
-        assert failed.returncode == 3 and "no node that sends proofs over HTTPS" in failed.stderr, failed
-    with pytest.raises(cmtp.Untrusted, match="no node that sends proofs over HTTPS"):
+        assert failed.returncode == 3 and "does not send proofs over HTTPS" in failed.stderr, failed
+    with pytest.raises(cmtp.Untrusted, match="does not send proofs over HTTPS"):
         caller.connect()
     assert caller.shop.calls == []
 
