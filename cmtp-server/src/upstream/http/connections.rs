@@ -13,7 +13,7 @@ use cmtp_spec::limits;
 use futures::future::join_all;
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, WWW_AUTHENTICATE};
-use hyper::{Response, Version};
+use hyper::{Response, StatusCode, Version};
 use tokio::time::{Instant, timeout};
 
 pub(super) use self::group::Group;
@@ -70,6 +70,7 @@ pub(super) struct Lease {
     is_reusable: bool,
     /// The only caller that may use the connection next, if it is not for all.
     owner: Option<u64>,
+    has_failed: bool,
     /// Set if the response depends on the rest of an upload.
     pub(super) success: Option<PendingSuccess>,
     _permit: Portion<'static>,
@@ -183,6 +184,7 @@ impl Connections {
                         upstream,
                         is_reusable,
                         owner,
+                        has_failed: response.status() == StatusCode::INTERNAL_SERVER_ERROR,
                         success: None,
                         _permit: permit,
                     };
@@ -272,7 +274,7 @@ impl Lease {
             success.confirm().await?;
             self.sender.close().await;
         } else if self.is_reusable {
-            self.upstream.put(self.sender, self.owner).await;
+            self.upstream.put(self.sender, self.owner, self.has_failed).await;
         }
         Ok(())
     }

@@ -12,8 +12,8 @@ use crate::upstream::http::server::Sender;
 
 /// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
 /// close idle connections after one second or more.
-pub(super) const WRITE_IDLE: Duration = Duration::from_millis(500);
-pub(super) const READ_IDLE: Duration = Duration::from_secs(30);
+const WRITE_IDLE: Duration = Duration::from_millis(500);
+const READ_IDLE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct IdlePool(Arc<Mutex<IdleList>>);
@@ -43,6 +43,17 @@ pub(super) struct IdleConnection {
     pub(super) since: Instant,
     /// The only caller that may use it, if it is not for all.
     pub(super) owner: Option<u64>,
+    /// Whether its last response was a 500, after which uvicorn closes a connection without a notice.
+    pub(super) has_failed: bool,
+}
+
+/// The request for which a connection is needed.
+#[derive(Clone, Copy)]
+pub(super) struct Need {
+    pub(super) version: Version,
+    /// Whether the request may be sent again if the server has just closed the connection.
+    pub(super) is_repeatable: bool,
+    pub(super) caller: u64,
 }
 
 /// The reason why a request needs a new connection.
@@ -53,19 +64,19 @@ pub(super) enum Miss {
 }
 
 impl IdlePool {
-    /// Takes the most recently used connection that `caller` may use, if it has been idle for less than `max_idle`.
+    /// Takes the most recently used connection that suits a request.
     pub(super) fn take(
         &self,
-        version: Version,
-        max_idle: Duration,
-        caller: u64,
+        Need { version, is_repeatable, caller }: Need,
     ) -> Result<IdleConnection, Miss> {
+        // [HTP-9] A write uses a new connection, or one that responded very recently.
+        let max_idle = if is_repeatable { READ_IDLE } else { WRITE_IDLE };
         let idle = &mut self.0.lock().connections;
         let now = Instant::now();
         let fresh = idle.iter().enumerate().rev().take_while(|(_, it)| now - it.since < max_idle);
         let mut miss = Miss::NoneIdle;
         for (position, it) in fresh.filter(|(_, it)| it.sender.version() == version) {
-            if it.sender.is_closed() {
+            if it.sender.is_closed() || it.has_failed && !is_repeatable {
                 continue;
             }
             if it.owner.is_none_or(|owner| owner == caller) {
@@ -93,17 +104,30 @@ impl IdlePool {
         }
     }
 
+    /// Prepares for a new connection, which replaces the oldest of another caller if there are many. A server may
+    /// limit its connections, so their number must follow the requests in flight, and not the callers.
+    pub(super) fn make_room(&self) {
+        let IdleList { connections: idle, unused, .. } = &mut *self.0.lock();
+        let mut owned = idle.iter().enumerate().filter(|(_, it)| it.owner.is_some());
+        if let Some((oldest, _)) = owned.next()
+            && owned.count() >= OWNED_MAX
+        {
+            idle.remove(oldest);
+            unused.add(1);
+        }
+    }
+
     /// Returns whether there are so many callers that a further connection would not be used again by its owner.
     pub(super) fn is_crowded(&self) -> bool {
         let unused = &self.0.lock().unused;
         unused.count >= UNUSED_MAX && unused.until > Some(Instant::now())
     }
 
-    /// Closes the oldest connection. Returns whether there was one.
-    pub(super) fn close_oldest(&self) -> bool {
+    pub(super) fn close_oldest(&self) {
         let idle = &mut self.0.lock().connections;
-        let oldest = idle.iter().position(|it| !it.sender.is_closed());
-        oldest.map(|oldest| idle.drain(..=oldest)).is_some()
+        if let Some(oldest) = idle.iter().position(|it| !it.sender.is_closed()) {
+            idle.drain(..=oldest);
+        }
     }
 
     /// Closes all connections, and any that come later.
@@ -136,7 +160,7 @@ async fn sweep(pool: Weak<Mutex<IdleList>>) {
         let is_for_one_reader =
             |it: &IdleConnection| it.owner.is_some() && now - it.since >= WRITE_IDLE;
         let surplus =
-            idle.iter().filter(|it| is_for_one_reader(it)).count().saturating_sub(ONE_READER_MAX);
+            idle.iter().filter(|it| is_for_one_reader(it)).count().saturating_sub(OWNED_MAX);
         idle.extract_if(.., |it| is_for_one_reader(it)).take(surplus).for_each(drop);
         unused.add(surplus);
         if idle.is_empty() {
@@ -146,8 +170,8 @@ async fn sweep(pool: Weak<Mutex<IdleList>>) {
     }
 }
 
-/// The number of connections to keep that only their owner's reads can still use. They suit a few callers.
-const ONE_READER_MAX: usize = 8;
-/// With the 256 that are still idle then, the node closes about 100 connections a second, which take 6,000 ports.
+/// The number of idle connections with an owner that are always kept. They suit a few callers.
+const OWNED_MAX: usize = 8;
+/// With up to 256 that are still idle then, the node closes 100 connections a second, which take 6,000 ports.
 const UNUSED_MAX: usize = 250;
 const UNUSED_PERIOD: Duration = Duration::from_secs(5);

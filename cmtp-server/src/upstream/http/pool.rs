@@ -1,6 +1,5 @@
 //! One upstream: its health, and the attempt to send it a request.
 
-use std::future::pending;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::upstream::http::check::Check;
 use crate::upstream::http::failure::HttpFailure;
 use crate::upstream::http::health::Health;
-use crate::upstream::http::idle::{IdleConnection, IdlePool, Miss, READ_IDLE, WRITE_IDLE};
+use crate::upstream::http::idle::{IdleConnection, IdlePool, Miss, Need};
 use crate::upstream::http::metrics::Meters;
 use crate::upstream::http::server::{HttpRequest, NewConnection, Sender, Server};
 use crate::upstream::http::tls;
@@ -85,7 +84,7 @@ impl Upstream {
     pub(super) fn new(server: Server, route: &str, meters: Meters) -> Self {
         Self {
             address: server.endpoint.as_ref().map(ToString::to_string),
-            server,
+            server: server.with_own_tickets(),
             route: route.to_owned(),
             is_retired: AtomicBool::new(false),
             idle: IdlePool::default(),
@@ -115,21 +114,20 @@ impl Upstream {
         mut request: HttpRequest,
         attempt: Attempt,
     ) -> Result<Sent, FailedAttempt> {
-        let max_idle = match (attempt.needs_new_connection, attempt.is_repeatable) {
-            (true, _) => Duration::ZERO,
-            (false, true) => READ_IDLE,
-            // [HTP-9] A write uses a new connection, or one that responded very recently.
-            (false, false) => WRITE_IDLE,
+        let need = Need {
+            version: request.version(),
+            is_repeatable: attempt.is_repeatable,
+            caller: attempt.owner,
         };
-        let version = request.version();
-        let take = || {
-            let taken = self.idle.take(version, max_idle, attempt.owner);
-            if matches!(taken, Err(Miss::Owned)) {
-                self.meters.unshared();
-            }
-            taken
-        };
-        while let Ok(IdleConnection { mut sender, owner, .. }) = take() {
+        while !attempt.needs_new_connection {
+            let IdleConnection { mut sender, owner, .. } = match self.idle.take(need) {
+                Ok(connection) => connection,
+                Err(Miss::NoneIdle) => break,
+                Err(Miss::Owned) => {
+                    self.meters.unshared();
+                    break;
+                }
+            };
             match self.send_on(&mut sender, false, request, attempt).await {
                 Ok(response) => return Ok(Sent { response, sender, was_owned: owner.is_some() }),
                 Err(FailedAttempt {
@@ -145,6 +143,8 @@ impl Upstream {
         }
         if attempt.would_be_owned && self.idle.is_crowded() {
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        } else if !request.headers().contains_key(CONNECTION) {
+            self.idle.make_room();
         }
         tokio::select! {
             biased;
@@ -153,18 +153,15 @@ impl Upstream {
         }
     }
 
-    /// Closes an idle connection if a new one is slow to respond, and then never returns. A server may have
-    /// a fixed number of workers, each of which stays with its connection.
+    /// Closes idle connections while a new one is slow to respond, and never returns. A server may have a fixed
+    /// number of workers, each of which stays with its connection. A freed one may take another waiting connection.
     async fn free_a_worker<T>(&self) -> T {
         let mut wait = WORKER_WAIT;
         loop {
             sleep(wait).await;
-            wait *= 2;
-            if self.idle.close_oldest() {
-                break;
-            }
+            wait = WORKER_WAIT_MAX.min(2 * wait);
+            self.idle.close_oldest();
         }
-        pending().await
     }
 
     async fn send_on_new(
@@ -307,11 +304,11 @@ impl Upstream {
     }
 
     /// Adds a connection whose response has been read to the idle ones.
-    pub(super) async fn put(&self, mut sender: Sender, owner: Option<u64>) {
+    pub(super) async fn put(&self, mut sender: Sender, owner: Option<u64>, has_failed: bool) {
         let since = Instant::now();
         // A server may respond without reading the whole request, and never accept another.
         if matches!(timeout(READY_TIMEOUT, sender.ready()).await, Ok(Ok(()))) {
-            self.idle.put(IdleConnection { sender, since, owner });
+            self.idle.put(IdleConnection { sender, since, owner, has_failed });
         }
     }
 }
@@ -352,6 +349,7 @@ fn copy_of(request: &HttpRequest) -> Option<HttpRequest> {
 
 /// A quicker service keeps all its connections, and a slower one loses little with a new one.
 const WORKER_WAIT: Duration = Duration::from_millis(100);
+const WORKER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum wait for a connection to become ready again, which is normally immediate.
 const READY_TIMEOUT: Duration = Duration::from_millis(20);
 /// The shortest wait that says anything about the server.

@@ -223,6 +223,14 @@ impl Server {
         Self { endpoint, ..self.clone() }
     }
 
+    /// Gives the server a store of TLS sessions of its own. Servers with one name reject each other's tickets.
+    pub(super) fn with_own_tickets(mut self) -> Self {
+        if let ServerAddress::Tcp { tls: Some((connector, _)), .. } = &mut self.address {
+            *connector = tls::with_new_tickets(connector);
+        }
+        self
+    }
+
     /// Opens a connection within `limit`. Without TLS, HTTP/2 starts with prior knowledge.
     pub(super) async fn connect(
         &self,

@@ -1,4 +1,4 @@
-//! The TLS sessions that connections to the upstreams of one route can resume.
+//! The TLS sessions that connections to one upstream can resume.
 
 use std::collections::VecDeque;
 

@@ -33,12 +33,18 @@ pub(super) fn connector(files: TlsFiles) -> Result<TlsConnector, rustls::Error> 
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match files.client {
+    let config = match files.client {
         Some(client) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client))),
         None => builder.with_no_client_auth(),
     };
-    config.resumption = Resumption::store(Arc::new(Tickets::default()));
     Ok(TlsConnector::from(Arc::new(config)))
+}
+
+/// Returns a connector with the same settings, and an empty store of sessions.
+pub(super) fn with_new_tickets(connector: &TlsConnector) -> TlsConnector {
+    let mut config = ClientConfig::clone(connector.config());
+    config.resumption = Resumption::store(Arc::new(Tickets::default()));
+    TlsConnector::from(Arc::new(config))
 }
 
 /// The usual verification, which also accepts a server's certificate that is itself trusted.

@@ -4,6 +4,7 @@ use std::io::{BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use cmtp_tests::OutputExt;
 use cmtp_tests::witness::until;
@@ -215,12 +216,18 @@ fn a_body_that_could_be_a_request_ends_its_connection() {
     }
 }
 
-#[test]
-fn idle_connections_do_not_starve_a_server_with_one_worker() {
+/// Returns a node whose API is at the returned socket.
+fn with_own_server(route: &str) -> (TcpListener, Public) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let public = Public::guarded("", "");
+    let public = Public::guarded(route, "");
     let address = listener.local_addr().unwrap().to_string();
     public.reload(|config| config.replace(&public.scene.upstream.address, &address));
+    (listener, public)
+}
+
+#[test]
+fn idle_connections_do_not_starve_a_server_with_one_worker() {
+    let (listener, public) = with_own_server("");
     thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = BufReader::new(stream.unwrap());
@@ -236,12 +243,47 @@ fn idle_connections_do_not_starve_a_server_with_one_worker() {
 }
 
 #[test]
+fn no_call_stalls_if_a_freed_worker_takes_another() {
+    let (listener, public) = with_own_server("keepalive = true");
+    thread::spawn(move || {
+        for (stream, delay) in listener.incoming().zip([900, 0, 0]) {
+            let mut stream = BufReader::new(stream.unwrap());
+            while Message::read_head(&mut stream).is_ok() {
+                thread::sleep(Duration::from_millis(delay));
+                stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            }
+        }
+    });
+    // The third call frees the worker, which then takes the second and stays with its connection.
+    let sent = [0, 50, 650].map(|delay| {
+        thread::sleep(Duration::from_millis(delay));
+        public.call("POST /").send(&public.door.address).unwrap()
+    });
+    for call in sent {
+        assert_eq!(call.response().unwrap().finish().unwrap().status(), 204);
+    }
+}
+
+#[test]
+fn after_a_500_a_connection_serves_no_write() {
+    let (listener, public) = with_own_server("");
+    thread::spawn(move || {
+        for (stream, status) in listener.incoming().zip([500, 200]) {
+            let mut stream = BufReader::new(stream.unwrap());
+            Message::read_head(&mut stream).unwrap();
+            write!(stream.get_mut(), "HTTP/1.1 {status} -\r\ncontent-length: 0\r\n\r\n").unwrap();
+            // Like uvicorn after an exception, it does not serve another request.
+            thread::spawn(move || Message::read_head(&mut stream).is_ok());
+        }
+    });
+    assert_eq!(public.send(&public.call("GET /")).status(), 500);
+    assert_eq!(public.send(&public.call("POST /")).status(), 200);
+}
+
+#[test]
 fn many_callers_leave_few_idle_connections_and_a_hint() {
     for (route, has_hint) in [("", true), ("keepalive = true", false)] {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let public = Public::guarded(route, "");
-        let address = listener.local_addr().unwrap().to_string();
-        public.reload(|config| config.replace(&public.scene.upstream.address, &address));
+        let (listener, public) = with_own_server(route);
         let connections = Arc::new(());
         let open = Arc::downgrade(&connections);
         thread::spawn(move || {
@@ -262,11 +304,24 @@ fn many_callers_leave_few_idle_connections_and_a_hint() {
             for user in users.by_ref().take(30) {
                 assert_eq!(public.send(&with(&user, "POST /").body("{}")).status(), 204);
             }
+            // A server may limit its connections, and only one call is in flight.
+            assert!(Arc::strong_count(&connections) <= 20);
             let status = public.scene.node.cmtpd(&["status"]).out();
             (status.contains("keepalive") == has_hint).then_some(())
         });
         until("few are left", || (Arc::strong_count(&connections) - 1 <= 8).then_some(()));
     }
+}
+
+#[test]
+fn the_server_closes_the_connections_of_a_crowd() {
+    let public = Public::guarded("", "");
+    let mut users = (0..).map(|it| token(&format!("user-{it}")));
+    until("the node asks for that", || {
+        let mut sent =
+            users.by_ref().take(300).map(|user| public.passes(&with(&user, "POST /").body("{}")));
+        sent.any(|it| it.values("connection") == ["close"]).then_some(())
+    });
 }
 
 #[test]
