@@ -353,7 +353,9 @@ impl HttpService {
             Some(vec![of_session])
         });
         // [ISS-26] The account with which the caller logged in, unless a door names a user.
-        if let Some(user) = request.login_user.and_then(|it| HeaderValue::from_str(it).ok()) {
+        if let Some(user) =
+            request.login_user.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok())
+        {
             headers.entry(binding::USER_HEADER).or_insert(user);
         }
         // The listener's connection has the address of each anonymous caller, but a separate door's has not.

@@ -120,7 +120,7 @@ impl NatsHeaders {
             let Ok(name) = HeaderName::try_from(AsRef::<str>::as_ref(name)) else { continue };
             let values = values.iter().map(|it| it.as_str());
             let own = values.filter(|it| self.verbatim.contains(&name) || !is_foreign(&name, it));
-            for value in own.flat_map(HeaderValue::from_str) {
+            for value in own.map(str::as_bytes).flat_map(HeaderValue::from_bytes) {
                 // A full map has far more headers than a layer can hold.
                 let _full = headers.try_append(&name, value);
             }

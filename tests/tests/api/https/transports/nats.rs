@@ -190,6 +190,7 @@ fn headers_keep_their_listed_spelling_and_secrets_pass_only_on_request() {
     assert_eq!(names, ["Content-Type", "X-Tenant", "traceparent", "x-other"]);
     let proof = shop.public.proof(response.header("cmtp-proof"));
     assert_eq!(Shown::of(&proof.message.links).replaced_headers(), Some("cookie,x-name"));
+    assert_eq!(shop.passes(&shop.post("/named", ""), 200).0.header("x-name"), "Zoë");
 
     shop.public
         .reload(|config| config.replace("headers = ['X-Tenant', 'Authorization']", "auth = 'api'"));
