@@ -92,6 +92,33 @@ fn the_index_behaves_like_a_map() {
 }
 
 #[test]
+fn rows_with_ascending_keys_behave_like_a_map() {
+    let dir = TempDir::new().unwrap();
+    let index = open(&dir.path().join("index"), seals(0, u64::MAX));
+    let mut model = BTreeMap::new();
+    for entry in 0..6_000_u64 {
+        // Like ids and intents: mostly the greatest key of a kind, and sometimes a recent one again.
+        let Digest([kind, age, is_kept, ..]) = seal(0, entry);
+        let kind = [0, 1, 2, 254, 255][usize::from(kind % 5)];
+        let key =
+            [&[kind][..], &(entry / 4).saturating_sub(u64::from(age % 4)).to_be_bytes()].concat();
+        let value = (is_kept % 3 > 0).then(|| vec![age]);
+        match value.clone() {
+            Some(value) => model.insert(key.clone(), StoredRow { entry, value }),
+            None => model.remove(&key),
+        };
+        index.merge([(entry, Row { key: key.clone(), value })], entry + 1);
+        if entry % 97 == 0 {
+            index.flusher.as_ref().unwrap().flush();
+        }
+        let found = index.range(&key[..]..&[&key[..], &[0]].concat(), 1).unwrap();
+        assert_eq!(found.first().map(|(_, stored)| stored), model.get(&key), "{entry}");
+    }
+    flush(&index);
+    assert!(index.range(&[][..]..&[255, 255][..], usize::MAX).unwrap() == Vec::from_iter(model));
+}
+
+#[test]
 fn unwritten_rows_are_bounded() {
     let dir = TempDir::new().unwrap();
     let index = open(&dir.path().join("index"), seals(0, u64::MAX));
