@@ -34,7 +34,8 @@ impl ArchiveState {
         let file = self.0.join(FORMER);
         let warn = |url: &str| {
             format!(
-                "erasure does not reach the earlier archive {url}; delete it and its keys, and then {}",
+                "erasure does not reach the earlier archive {url}; delete it and its keys, and then {}; \
+                 but if the node has pruned its journal, delete only the keys, because the records are the only copy",
                 file.display()
             )
         };
