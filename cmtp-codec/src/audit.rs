@@ -347,7 +347,10 @@ impl Auditor {
         }
         self.check_base();
         self.findings.extend(self.messages.overdue(self.last_time));
-        self.findings.extend(self.erased.finish());
+        // [AUD-8] The entry that records an erasure may lie after the damage.
+        if !self.summary.is_broken {
+            self.findings.extend(self.erased.finish());
+        }
         // [AUD-10] A copy made before an entry was due does not prove that the entry is missing.
         let end = End {
             now,
@@ -355,6 +358,8 @@ impl Auditor {
             archived_until: self.archived_until,
             is_broken: self.summary.is_broken,
             base: self.base.index,
+            pruned_until: self.summary.pruned.map_or(u64::MAX, |it| it.time),
+            log_number: self.log_number,
         };
         if let Some(keys) = &self.keys {
             self.receipts.apply_marks(keys);

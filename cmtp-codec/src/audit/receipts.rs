@@ -64,6 +64,10 @@ pub(crate) struct End {
     pub(crate) is_broken: bool,
     /// The index before which entries may be pruned.
     pub(crate) base: u64,
+    /// A time that no pruned entry exceeds.
+    pub(crate) pruned_until: u64,
+    /// The number of the last log.
+    pub(crate) log_number: u32,
 }
 
 impl CallerReceipts {
@@ -231,9 +235,14 @@ impl CallerReceipt {
             _ if end.is_broken => {
                 return ReceiptResult::Unchecked(UncheckedReceiptReason::AfterDamage);
             }
-            _ if index < end.base => {
+            _ if index < end.base && signed.statement.time <= end.pruned_until => {
                 return ReceiptResult::Unchecked(UncheckedReceiptReason::Pruned);
             }
+            // [AUD-31] Times do not decrease, so the pruned entry at that index was another one.
+            _ if index < end.base && self.log_number == Some(end.log_number) => {
+                What::OtherPromised { receipt }
+            }
+            _ if index < end.base => What::Omitted { receipt },
             _ if deadline < end.logged_until => What::Omitted { receipt },
             _ if deadline < end.archived_until => What::NotArchived { receipt },
             _ if deadline.saturating_add(COPY_TIME) < end.now => {

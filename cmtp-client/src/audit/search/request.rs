@@ -180,8 +180,8 @@ impl Request {
         !self.has_text && self.gap == Some(SearchGap::InUser)
     }
 
-    /// [HTP-23] Returns the status that the caller got. The entry of a write whose stream was cut has
-    /// 502 instead, whoever ended it.
+    /// [HTP-23] Returns the status of the response. The entry of a write whose stream was cut has 502
+    /// instead, whoever ended it.
     pub fn response_status(&self) -> Status {
         let has_begun = self.is_cut_write() && self.first_status != Status::NONE;
         if has_begun { self.first_status } else { self.entry.status }

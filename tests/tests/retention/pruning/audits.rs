@@ -61,6 +61,9 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
         );
         assert_eq!(text.contains("receipts: 1 found in the log"), source.contains("--receipt"));
     }
+    assert!(
+        scene.run("audit entries ~ --status 418").err().contains("has pruned the expired calls")
+    );
     let report = scene.home.file("report");
     verify(&scene, "~", &format!("--report {}", report.display())).exited(5);
     let line = format!("\npruned {} {}\n", scene.base().index, scene.base().time());
@@ -189,4 +192,62 @@ async fn pruning_does_not_hide_the_loss_of_a_restore() {
     until("the bundles are gone", async || !first_bundle.exists()).await;
     let text = verify(&scene, &log).out();
     assert!(text.starts_with("invalid") && text.contains("restore"), "{text}");
+}
+
+#[tokio::test]
+async fn pruning_does_not_hide_a_fork() {
+    // [AUD-31] [JRN-8]
+    let mut scene = Scene::new(AGES);
+    let (honest, forked) = (scene.home.file("honest"), scene.home.file("forked"));
+    scene.says(&format!("call ~0xSW:0x001:color -d red --save {}", honest.display()));
+    scene.stop();
+    let earlier = scene.home.file("earlier");
+    copy(scene.node.data(), &earlier);
+    // Another caller gets a receipt that is later than all entries that the fork will prune.
+    let first_home = std::mem::replace(&mut scene.home, Home::new());
+    scene.node.restart();
+    scene.at(100);
+    // The fork keeps the entries of its start.
+    (0..20).for_each(|_| drop(scene.says("call ~0xS:echo")));
+    scene.says(&format!("call ~0xSW:0x001:color -d blue --save {}", forked.display()));
+    scene.stop();
+    fs::remove_dir_all(scene.node.data()).unwrap();
+    copy(&earlier, scene.node.data());
+    scene.home = first_home;
+    scene.clock.set("+0h");
+    scene.node.restart();
+    scene.at(0);
+    scene.says("put ~0x001:color green");
+    scene.add_entries(600);
+    scene.prune_at(8).await;
+    scene.at(100);
+    until("the hashes are gone", async || scene.base().log_start > 0).await;
+    scene.stop();
+    for (receipt, code, expected) in
+        [(honest, 5, "has pruned its entry"), (forked, 4, "split view")]
+    {
+        let line =
+            format!("audit verify ~ --pin {} --receipt {}", scene.node.did, receipt.display());
+        let line = line.replace('~', scene.node.data().to_str().unwrap());
+        let output = scene.clock.cmtp(&Home::new(), &Vec::from_iter(line.split(' ')));
+        assert!(output.exited(code).out().contains(expected), "{output:?}");
+    }
+}
+
+#[tokio::test]
+async fn damage_does_not_make_an_expiry_look_secret() {
+    // [AUD-8]
+    let mut scene = Scene::new("age = \"3h\"");
+    scene.add_entries(600);
+    scene.expire_at(4).await;
+    until("they have expired", async || {
+        scene.run("audit entries ~ --type expired").out().contains("expired")
+    })
+    .await;
+    scene.stop();
+    let mut segments = files(&scene.journal(), &["records"]);
+    segments.sort();
+    fs::remove_file(&segments[1]).unwrap();
+    let text = scene.run(&format!("audit verify ~ --pin {}", scene.node.did)).exited(4).out();
+    assert!(!text.contains("no erasure is recorded"), "{text}");
 }

@@ -11,6 +11,7 @@ use cmtp_client::audit::{Filter, Row, open_journal, search_rows};
 use cmtp_client::program::Progress;
 use cmtp_spec::{EntryType, Opcode};
 
+use crate::commands::audit::commits::pruned_note;
 use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::progress::ticking;
 use crate::exit::{Exit, Failure, Outcome};
@@ -163,6 +164,7 @@ impl Selection {
                  without their keys; pass --keys FILE"
             )));
         }
+        let pruned = pruned_note(&journal, self.since.unwrap_or(0));
         let mut is_found = false;
         let progress = Progress::new(None);
         let tick = || progress.update(0, || "reading the journal".to_owned());
@@ -186,6 +188,9 @@ impl Selection {
                 "cmtp: warning: {} could not be fully searched; for the reasons, use `cmtp audit search --text`",
                 terminal::count(unsearched, "message")
             );
+        }
+        if let Some(note) = pruned {
+            terminal::say!("cmtp: note: {note}");
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ impl Search {
             notes::unsearched(&summary.unsearched);
             notes::credentials(&summary.credentials, &self.filter);
             summary.hints.iter().for_each(notes::hint);
-        } else if summary.is_complete && summary.unsearched.is_empty() {
+        } else if summary.is_complete && summary.unsearched.is_empty() && pruned.is_empty() {
             say!("cmtp: the filters could be applied to every request");
         }
         pruned.iter().for_each(|note| say!("cmtp: note: {note}"));

@@ -63,6 +63,7 @@ impl TextFormat {
             lines.push(format!("and {more} more"));
         }
         lines.push(match (report.summary.entries, report.last_time) {
+            (_, None) if report.summary.is_broken => "no entry could be read".to_owned(),
             (_, None) => "the journal has no entries".to_owned(),
             (1, Some(time)) => format!("1 entry, at {}", value::time(time)),
             (entries, Some(time)) => {
