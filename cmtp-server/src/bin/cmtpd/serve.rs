@@ -5,6 +5,7 @@ mod https;
 mod joining;
 mod member;
 mod reload;
+mod runtimes;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -24,13 +25,14 @@ use cmtp_server::{
 };
 use cmtp_spec::limits;
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::reload::Requests;
 use crate::serve::boot::boot;
 use crate::serve::https::{HttpsFlags, Serving};
 use crate::serve::joining::MemberFlags;
+use crate::serve::runtimes::{Runtimes, runtime};
 use crate::tcp::{Inherited, read_certificate};
 use crate::terminal::{self, LogFormat, print_line};
 use crate::{address_file, log_filter, owner, service_manager};
@@ -180,17 +182,9 @@ impl Serve {
         // The allocator requests huge pages. Zeroing 2 MB for each large request head takes longer
         // than verifying it.
         cmtp_base::platform::disable_huge_pages();
-        // HTTP connections use all cores. QUIC then gets threads of its own.
-        let has_gateway = self.https.has_gateway(&config);
-        let runtime = match has_gateway {
-            true => Builder::new_multi_thread().thread_name("cmtpd-https").enable_all().build()?,
-            false => runtime()?,
-        };
-        let served = runtime.block_on(serve(self, inherited));
-        // A request to a certificate authority must not delay the exit.
-        if has_gateway {
-            runtime.shutdown_timeout(Duration::from_secs(1));
-        }
+        let runtimes = Runtimes::new(self.https.has_gateway(&config), config.https.is_some())?;
+        let served = runtimes.main().block_on(serve(self, inherited, runtimes.gateway()));
+        runtimes.shut_down();
         spans.stop();
         lines.flush();
         served
@@ -285,7 +279,7 @@ impl Signals {
     }
 }
 
-async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
+async fn serve(options: Serve, inherited: Inherited, gateway: &Handle) -> anyhow::Result<()> {
     // Handle SIGHUP first, so that an early one is neither missed nor fatal.
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
     let config = options.config()?;
@@ -299,7 +293,7 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
         // A member finds these errors only when it leads.
         anyhow::ensure!(config.fleet.is_none(), NodeError::FleetMember);
         config.archive.as_ref().map(ArchiveSettings::open).transpose()?;
-        return member::serve(&options, &config, member, hangup, listen()?).await;
+        return member::serve(&options, &config, member, hangup, listen()?, gateway).await;
     }
     let node = Arc::new(options.open(&config).await?);
     // A load balancer must not reach a node that its fleet has not certified.
@@ -324,7 +318,7 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
         "the journal is open"
     );
     let mut sockets = Bound::sockets(&node, config.listen, config.threads)?.into_iter();
-    let here = https.is_none().then(|| sockets.next()).flatten();
+    let here = config.https.is_none().then(|| sockets.next()).flatten();
     let here = here.map(Bound::listen).transpose()?.map(Arc::new);
     let others = sockets.map(ListenerThread::start).collect::<anyhow::Result<Vec<_>>>()?;
     let listener = here.as_ref().or(others.first().map(|it| &it.listener));
@@ -340,7 +334,7 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     let published = address_file::write(&config.data, address);
     let start = |port: Option<TcpListener>| {
         let Some(https) = https.clone() else { return Ok(None) };
-        options.https.start(&config, || Serving::start(https, port, &config))
+        options.https.start(&config, || Serving::start(https, port, &config, gateway))
     };
     let mut serving = if listen_later.is_none() { start(port)? } else { None };
     // Announce the node only when startup can no longer fail.
@@ -496,11 +490,6 @@ impl ListenerThread {
         // The panic hook has already logged any panic.
         let _panicked = self.thread.join();
     }
-}
-
-/// Builds a single-threaded runtime, so that a connection and its requests stay on one thread.
-fn runtime() -> std::io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
 }
 
 const AFTER_HELP: &str = "\

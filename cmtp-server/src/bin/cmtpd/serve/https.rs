@@ -13,6 +13,7 @@ use cmtp_server::shared_door::bind;
 use cmtp_server::{Config, ConsoleSettings, HttpsSettings, Node};
 use futures::future::OptionFuture;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::terminal::note;
@@ -185,6 +186,7 @@ impl Serving {
         https: Arc<Https>,
         port: Option<TcpListener>,
         config: &Config,
+        runtime: &Handle,
     ) -> anyhow::Result<Self> {
         if let Some(port) = &port {
             Self::announce(&https, port, config)?;
@@ -198,7 +200,7 @@ impl Serving {
         });
         let console = OptionFuture::from(console.transpose()?);
         let serving = Arc::clone(&https);
-        let task = tokio::spawn(async move {
+        let task = runtime.spawn(async move {
             let (served, console) = match port {
                 Some(port) => tokio::join!(serving.serve(port), console),
                 None => (Ok(()), serving.maintain_during(console).await),

@@ -9,6 +9,7 @@ use cmtp_server::cluster::{ClientPort, ClusterError, Joiner, Member, MemberConfi
 use cmtp_server::https::Https;
 use cmtp_server::{Config, JournalOpenError, NodeError, Services};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
 
 use crate::reload::{Report, Requests};
@@ -23,6 +24,7 @@ pub(super) async fn serve(
     own: Option<MemberConfig>,
     hangup: Signal,
     port: Option<TcpListener>,
+    gateway: &Handle,
 ) -> anyhow::Result<()> {
     ensure!(
         !config.follow_log,
@@ -71,7 +73,9 @@ pub(super) async fn serve(
     }
     let _published = address_file::write(&config.data, address);
     let serving = match https {
-        Some(https) => options.https.start(config, || Serving::start(https, port, config))?,
+        Some(https) => {
+            options.https.start(config, || Serving::start(https, port, config, gateway))?
+        }
         None => None,
     };
     // Members start in any order, so do not wait for a leader.
