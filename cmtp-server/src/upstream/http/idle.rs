@@ -175,3 +175,42 @@ const OWNED_MAX: usize = 8;
 /// With up to 256 that are still idle then, the node closes 100 connections a second, which take 6,000 ports.
 const UNUSED_MAX: usize = 250;
 const UNUSED_PERIOD: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use hyper::client::conn::http1::handshake;
+    use hyper_util::rt::TokioIo;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pool_is_crowded_while_callers_do_not_return() {
+        for (callers, is_crowded) in [(OWNED_MAX, false), (1000, true)] {
+            let pool = IdlePool::default();
+            let mut sockets = Vec::new();
+            for caller in (0..callers as u64).cycle().take(2 * UNUSED_MAX) {
+                let need = Need { version: Version::HTTP_11, is_repeatable: false, caller };
+                if let Ok(connection) = pool.take(need) {
+                    pool.put(connection);
+                    continue;
+                }
+                pool.make_room();
+                let (socket, server) = tokio::io::duplex(1);
+                let (sender, task) = handshake(TokioIo::new(socket)).await.unwrap();
+                sockets.push((task, server));
+                let sender = Sender::Http1 { sender, tasks: None };
+                pool.put(IdleConnection {
+                    sender,
+                    since: Instant::now(),
+                    owner: Some(caller),
+                    has_failed: false,
+                });
+                assert!(pool.0.lock().connections.len() <= OWNED_MAX + 1);
+            }
+            assert_eq!(pool.is_crowded(), is_crowded, "{callers}");
+            sleep(UNUSED_PERIOD).await;
+            assert!(!pool.is_crowded());
+        }
+    }
+}

@@ -119,14 +119,15 @@ impl Upstream {
             is_repeatable: attempt.is_repeatable,
             caller: attempt.owner,
         };
-        while !attempt.needs_new_connection {
-            let IdleConnection { mut sender, owner, .. } = match self.idle.take(need) {
+        let miss = loop {
+            let taken = if attempt.needs_new_connection {
+                Err(Miss::NoneIdle)
+            } else {
+                self.idle.take(need)
+            };
+            let IdleConnection { mut sender, owner, .. } = match taken {
                 Ok(connection) => connection,
-                Err(Miss::NoneIdle) => break,
-                Err(Miss::Owned) => {
-                    self.meters.unshared();
-                    break;
-                }
+                Err(miss) => break miss,
             };
             match self.send_on(&mut sender, false, request, attempt).await {
                 Ok(response) => return Ok(Sent { response, sender, was_owned: owner.is_some() }),
@@ -140,8 +141,12 @@ impl Upstream {
                 }
                 Err(failed) => return Err(self.count(failed, attempt)),
             }
+        };
+        let has_other_callers = matches!(miss, Miss::Owned);
+        if has_other_callers {
+            self.meters.unshared();
         }
-        if attempt.would_be_owned && self.idle.is_crowded() {
+        if has_other_callers && attempt.would_be_owned && self.idle.is_crowded() {
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         } else if !request.headers().contains_key(CONNECTION) {
             self.idle.make_room();

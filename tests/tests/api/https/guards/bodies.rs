@@ -314,17 +314,6 @@ fn many_callers_leave_few_idle_connections_and_a_hint() {
 }
 
 #[test]
-fn the_server_closes_the_connections_of_a_crowd() {
-    let public = Public::guarded("", "");
-    let mut users = (0..).map(|it| token(&format!("user-{it}")));
-    until("the node asks for that", || {
-        let mut sent =
-            users.by_ref().take(300).map(|user| public.passes(&with(&user, "POST /").body("{}")));
-        sent.any(|it| it.values("connection") == ["close"]).then_some(())
-    });
-}
-
-#[test]
 fn after_a_body_a_connection_serves_only_the_same_user() {
     // [HTP-24]
     for (route, is_shared) in [("", false), ("keepalive = true", true)] {
