@@ -131,7 +131,7 @@ callers() {
 named_suite call-cost "the instructions, allocations, system calls and commits of one call, over HTTPS and from QUIC to NATS"
 call_cost() {
     tests/install python system call-cost
-    CARGO_PROFILE_RELEASE_STRIP=false cargo build --release --workspace --locked --bins
+    cargo build --release --workspace --locked --bins --config profile.release.package.cmtp-server.strip=false
     go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
     python3 -B tests/bench/call_cost.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/callers" \
         --nats "$CMTP_VENV/bin/nats-server" --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${CMTP_SPANS:+--spans}
