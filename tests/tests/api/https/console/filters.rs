@@ -188,6 +188,7 @@ fn random_searches_have_the_same_results_with_and_without_filters() {
             &format!("DELETE {path}"),
         ];
         let word = encoded(&pick(&mut random, &words));
+        let segment = text.replace(' ', "%20").replace('ü', "%C3%BC");
         let selects = [
             &format!("search={word}"),
             &format!("search={word}"),
@@ -195,7 +196,7 @@ fn random_searches_have_the_same_results_with_and_without_filters() {
             &format!("text={word}&ignore-case=true"),
             &format!("id={}", &id[24..]),
             "user=api_key/bob",
-            &format!("path={}", encoded(&format!("/v1/items/{text}"))),
+            &format!("path={}", encoded(&format!("/v1/items/{segment}"))),
             &format!(
                 "path={}",
                 pick(&mut random, &["/v1/orders/7", "/v1/*/7", "/V1/users", "/v2"])
