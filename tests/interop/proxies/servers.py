@@ -63,7 +63,7 @@ class Servers:
         (folder / "hosts").write_text("".join(f"{at} {name}.{DOMAIN} open-{name}.{DOMAIN}\n" for name, at in ADDRESSES.items()))
         (folder / "squid.conf").write_text(f"""
             http_port {SQUID[0]}:{SQUID[1]}
-            acl SSL_ports port 443 8443
+            acl SSL_ports port 443 8443 9443
             http_access allow CONNECT SSL_ports
             acl Safe_ports port 80
             http_access allow !CONNECT Safe_ports
@@ -104,7 +104,8 @@ class Servers:
         return Site(f"api.{DOMAIN}", "orders", self.start_node("listener", "--config", config), self.add_key("listener"))
 
     def start_listener_without_keys(self):
-        host = f"open-api.{DOMAIN}:8443"
+        """It listens on every address, so it needs a port of its own."""
+        host = f"open-api.{DOMAIN}:9443"
         options = ["--listen", "127.0.0.1:0", "--api", f"llm={self.shop.url}", "--https", host, "--auth", "api"]
         return Site(host, "llm", self.start_node("open", *options, *self.tls_options))
 
