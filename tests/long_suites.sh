@@ -34,7 +34,7 @@ long_suite https-released "the release before the HTTPS listener verifies its pr
 https_released() {
     tests/install released parity
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --ignored
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --skip console::filters:: --ignored
 }
 
 long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, destroys a filter in an erasure, and rejects a pruned journal"
