@@ -286,7 +286,8 @@ def live_a_year(site, users, number):
             restore(site, users)
         if week in (3, 7):
             users.check()
-    until("the summaries are complete", lambda: metric("filter_lag") == 0)
+    # The node writes them at a low priority, so a busy machine needs minutes.
+    until("the summaries are complete", lambda: metric("filter_lag") == 0, seconds=600)
     site.run("cmtpd backup backup")
     backup, _ = measure(site.folder / "backup")
     shutil.rmtree(site.folder / "backup")
