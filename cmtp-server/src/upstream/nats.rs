@@ -151,8 +151,10 @@ enum RequestFailure {
     NoResponders,
     /// This JetStream stream acknowledged the request. A service may or may not have received it.
     StreamAck(String),
-    /// A read's connection broke, or the server denied the reply inbox, after the request may have been sent.
-    Lost,
+    /// A read's connection broke after it may have been sent. A write keeps waiting for its reply.
+    ConnectionLost,
+    /// The server denied the reply inbox after the request may have been sent.
+    InboxLost,
 }
 
 impl RequestFailure {
@@ -192,9 +194,12 @@ impl RequestFailure {
                 );
                 Refusal::bad_response(detail)
             }
+            Self::ConnectionLost => {
+                unavailable("the NATS connection was lost while the request was in flight")
+            }
             // Not 503, because a retry of the same write would get this recorded response.
-            Self::Lost if is_write => Refusal::bad_response(LOST),
-            Self::Lost => unavailable(LOST),
+            Self::InboxLost if is_write => Refusal::bad_response(INBOX_LOST),
+            Self::InboxLost => unavailable(INBOX_LOST),
         }
     }
 }
@@ -217,7 +222,7 @@ fn unavailable(detail: &str) -> Refusal {
 /// NATS micro headers for an error's status and message.
 const ERROR_CODE: &str = "Nats-Service-Error-Code";
 const ERROR_TEXT: &str = "Nats-Service-Error";
-const LOST: &str = "NATS denied the node's inbox while the request was in flight";
+const INBOX_LOST: &str = "NATS denied the node's inbox while the request was in flight";
 /// A dead server is detected after three intervals, which is within `service-deadline`.
 const PING_INTERVAL: Duration = Duration::from_secs(8);
 /// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in
@@ -249,13 +254,13 @@ mod tests {
             (RequestFailure::InboxDenied, Status::UNAVAILABLE, true),
             (RequestFailure::NoResponders, Status::UNAVAILABLE, true),
             (RequestFailure::StreamAck("REC".into()), Status::BAD_SERVICE_ANSWER, false),
-            (RequestFailure::Lost, Status::BAD_SERVICE_ANSWER, false),
+            (RequestFailure::InboxLost, Status::BAD_SERVICE_ANSWER, false),
         ];
         for (failure, status, no_effect) in table {
             let name = format!("{failure:?}");
             let refusal = failure.refusal(true);
             assert_eq!((refusal.status, refusal.no_effect), (status, no_effect), "{name}");
         }
-        assert_eq!(RequestFailure::Lost.refusal(false).status, Status::UNAVAILABLE);
+        assert_eq!(RequestFailure::InboxLost.refusal(false).status, Status::UNAVAILABLE);
     }
 }

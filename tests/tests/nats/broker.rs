@@ -47,6 +47,7 @@ async fn every_request_gets_a_response_when_the_server_dies() {
         });
     let read = read.unwrap();
     assert_eq!((read.status(), read.retry_after()), (Status::UNAVAILABLE, Some(1)));
+    assert!(read.detail().unwrap().contains("the NATS connection was lost"), "{read:?}");
     let written = written.unwrap();
     assert_eq!(written.status(), Status::DEADLINE_EXCEEDED);
     assert!(has(&written, FieldIndex::OUTCOME_UNKNOWN), "{written:?}");

@@ -176,12 +176,12 @@ impl Link {
         let reply = tokio::select! {
             biased;
             reply = &mut pending.reply => reply,
-            () = lost, if !is_write => return Err(RequestFailure::Lost),
+            () = lost, if !is_write => return Err(RequestFailure::ConnectionLost),
         };
         let message = match reply {
             Ok(Ok(message)) => message,
             Ok(Err(Forbidden)) => return Err(RequestFailure::Forbidden),
-            Err(_lost) => return Err(RequestFailure::Lost),
+            Err(_lost) => return Err(RequestFailure::InboxLost),
         };
         // [NAT-5] A subject without responders fails immediately with 503.
         if message.status == Some(StatusCode::NO_RESPONDERS) {
