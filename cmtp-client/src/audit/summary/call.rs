@@ -169,7 +169,7 @@ impl CallRow {
         Status(self.progress.last.status)
     }
 
-    /// [HTP-23] Returns the status that the caller got, as [`Request::response_status`] does.
+    /// [HTP-23] Returns the status of the response, as [`Request::response_status`] does.
     pub fn response_status(&self) -> Status {
         let cut_write = EntryFlags::CUT.0 | EntryFlags::OUTCOME_UNKNOWN.0;
         let served =

@@ -64,6 +64,46 @@ fn entry_of(duplex: &Duplex, target: &str) -> String {
 }
 
 #[test]
+fn a_failed_call_has_the_signed_status_and_its_outcome() {
+    // [HTP-23]
+    let duplex = Duplex::new("");
+    let listener = duplex.listener();
+    for (line, has_begun, sent, statuses, outcome) in [
+        ("POST /lost", false, 500, [502, 502], "outcome-unknown"),
+        ("POST /cut", true, 200, [502, 200], "outcome-unknown"),
+        ("GET /read", true, 200, [502, 502], "cut"),
+    ] {
+        let mut client = listener.send(&listener.call(line));
+        let (_, mut api) = duplex.api.accept();
+        let head = has_begun.then(|| {
+            api.write("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n");
+            api.write("content-type: text/event-stream\r\n\r\n9\r\ndata: a\n\n\r\n");
+            client.head()
+        });
+        drop(api);
+        let head = head.unwrap_or_else(|| client.head());
+        assert_eq!(head.status(), sent, "{line}");
+        duplex.audit();
+        let target = format!("shop{}", line.split_once(' ').unwrap().1);
+        let row = parsed(&audit(&duplex, "search", &["--target", &target, "--json"]));
+        assert_eq!([&row["status"], &row["response_status"]], statuses, "{row}");
+        assert_eq!(row["outcome"], outcome, "{row}");
+        let proof = duplex.proof(&listener, &head);
+        assert_eq!(proof.last().unwrap().status.0, statuses[0], "{line}");
+    }
+    for (filters, is_noted) in [
+        (&["--status", "500"][..], true),
+        (&["--status", "500-504"], false),
+        (&["--status", "500", "--target", "shop/cut"], false),
+        (&["--status", "404"], false),
+    ] {
+        let notes = audit(&duplex, "search", filters).err();
+        let note = if is_noted { "left out 1 write with an unknown outcome" } else { "left out" };
+        assert_eq!(notes.contains(note), is_noted, "{filters:?}: {notes}");
+    }
+}
+
+#[test]
 fn a_terminal_shows_the_call_as_its_user_knows_it() {
     // [HTP-23]
     let duplex = Duplex::new("");
