@@ -87,6 +87,8 @@ pub struct AuditOptions {
     pub receipts: Vec<(String, Arc<Verified<Replay>>)>,
     /// The maximum age of the last entry. An older one is a finding.
     pub max_age: Option<Duration>,
+    /// The time from which no message should have expired, in microseconds since 1970.
+    pub retained_since: Option<u64>,
 }
 
 impl AuditOptions {
@@ -223,6 +225,9 @@ impl Audit {
         }
         if checkpoint.is_some() || log.is_some() {
             start_log(&mut auditor, checkpoint.as_ref(), &stored);
+        }
+        if let Some(time) = options.retained_since {
+            auditor.expect_retained_since(time);
         }
         let (log_key, policy) = (options.log_key.clone(), options.policy.clone());
         let log_only = options.log_only;

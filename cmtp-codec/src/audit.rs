@@ -20,6 +20,7 @@ mod preamble;
 mod pruned;
 mod receipts;
 mod report;
+mod retention;
 mod summary;
 mod tree;
 mod unchecked;
@@ -104,6 +105,10 @@ pub struct Auditor {
     erasing_since: u64,
     /// Entries that were due by this time must be in the input, in microseconds since 1970.
     archived_until: u64,
+    /// Messages from this time on should not have expired, in microseconds since 1970.
+    retained_since: u64,
+    /// The index of the first entry from that time on.
+    first_retained: Option<u64>,
 }
 
 impl Auditor {
@@ -136,6 +141,8 @@ impl Auditor {
             is_copy: false,
             erasing_since: u64::MAX,
             archived_until: 0,
+            retained_since: u64::MAX,
+            first_retained: None,
         }
     }
 
@@ -205,6 +212,7 @@ impl Auditor {
     /// this after the last commit.
     pub fn accept_erased_beyond_checkpoint(&mut self) {
         let size = self.tree.size();
+        self.note_unrecorded_from(size);
         let pieces = Vec::from_iter((size < self.next).then(|| size..=self.next - 1));
         self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
     }
@@ -218,7 +226,7 @@ impl Auditor {
         let pieces = Vec::from_iter(pieces.map(|range| *range.start()..=last.min(*range.end())));
         self.summary.has_uncounted_erasures |=
             !pieces.is_empty() && !self.summary.checks.contains(&Check::Messages);
-        self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
+        self.accept_expiry(Expiry { pieces, ..Expiry::default() });
     }
 
     /// Returns the time of the last entry so far, in microseconds since 1970.

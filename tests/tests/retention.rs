@@ -18,7 +18,7 @@ use cmtp_client::hold_records;
 use cmtp_codec::journal::{Hidden, Record};
 use cmtp_spec::{EntryType, Opcode};
 use cmtp_tests::clock::Clock;
-use cmtp_tests::{Home, Node, OutputExt, Volume, binary, load, until};
+use cmtp_tests::{Home, Node, OutputExt, Volume, assert_has, binary, load, until};
 use serde_json::Value;
 
 struct Scene {
@@ -247,6 +247,56 @@ async fn old_messages_expire_and_live_state_survives() {
     }
     assert!(!scene.says("list ~0x001").contains("right"));
     scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn an_audit_is_not_sound_for_a_period_in_which_a_message_has_expired() {
+    // [AUD-32]
+    let mut scene = Scene::new("age = \"5h\"");
+    for (hour, text) in [(0, "first-call"), (3, "second-call"), (6, "third-call")] {
+        scene.at(hour);
+        scene.says(&format!("call ~0xS:echo -d {text}"));
+    }
+    scene.loses("first-call").await;
+    scene.at(9);
+    scene.loses("second-call").await;
+    scene.says("put ~0x001:secret on-request");
+    scene.cmtpd("erase --forget --of 0xS:0x001:secret --yes");
+    scene.stop();
+    let search = ["audit", "search", scene.node.data().to_str().unwrap(), "--json"];
+    let rows = scene.clock.cmtp(&scene.home, &search).succeeded().out();
+    let rows = rows.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let expired = Vec::from_iter(rows.filter(|row| row["content"] == "expired"));
+    assert_eq!(expired.len(), 2, "{expired:?}");
+
+    let (archive, keys) = (scene.home.file("archive"), scene.home.file("keys"));
+    let [data, to, keys] = [scene.node.data(), &archive, &keys].map(|it| it.to_str().unwrap());
+    scene.clock.cmtp(&scene.home, &["audit", "export", data, to, "--with-keys", keys]).succeeded();
+    for (folder, options) in [(scene.node.data(), &[][..]), (&archive, &["--keys", keys])] {
+        for (since, first) in [
+            (&[][..], None),
+            (&["--since", "5h"], None),
+            (&["--since", "7h"], Some(&expired[1])),
+            (&["--since", "10h"], Some(&expired[0])),
+        ] {
+            let audit = scene.audit(folder, &[options, since].concat());
+            let verdict = if first.is_some() { "consistent" } else { "sound" };
+            assert_eq!(audit["verdict"], verdict, "{since:?}: {audit}");
+            assert_eq!(&audit["expired"], first.map_or(&Value::Null, |row| &row["begin"]));
+            let says = |text| audit["caveats"].to_string().contains(text);
+            assert_eq!(says("after --since that have expired"), first.is_some(), "{audit}");
+            assert_eq!(says("erasures on request after --since: 1;"), !since.is_empty(), "{audit}");
+            assert!(!says("whether messages after --since"), "{audit}");
+        }
+    }
+    let report = scene.home.file("report");
+    let signed = ["--keys", keys, "--since", "7h", "--report", report.to_str().unwrap()];
+    scene.audit(&archive, &signed);
+    let expiry = format!("\nexpired {}\n", expired[1]["begin"]);
+    assert_has(&fs::read_to_string(&report).unwrap(), &["\nsince 1", &expiry]);
+    let keyless = ["audit", "verify", to, "--pin", &scene.node.did, "--since", "7h"];
+    let keyless = scene.clock.cmtp(&scene.home, &keyless).succeeded().out();
+    assert_has(&keyless, &["not checked: whether messages after --since have expired"]);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use crate::audit::finding::{Finding, What};
 use crate::audit::messages::{LoggedRecord, SealContext};
 use crate::audit::{Auditor, Check, Lookahead, changes};
 use crate::hash::Digest;
-use crate::journal::{Commit, EncryptionKeys, Record, noted_list, receipt};
+use crate::journal::{Commit, EncryptionKeys, Expiry, Record, noted_list, receipt};
 use crate::key::PublicKey;
 use crate::merkle::Tree;
 use crate::receipt::Statement;
@@ -206,7 +206,10 @@ impl Auditor {
         } else if entry.entry_type == EntryType::KEYS && noted_list(record, &self.node).is_none() {
             self.findings.push(Finding::at(index, What::BadKeyList));
         } else if entry.entry_type == EntryType::EXPIRED {
-            self.findings.extend(self.erased.add_expiry_note(index, record));
+            match Expiry::read(index, record) {
+                Some(expiry) => self.accept_expiry(expiry),
+                None => self.findings.push(Finding::at(index, What::BadExpiry)),
+            }
         } else if entry.entry_type == EntryType::PEER_KEYS {
             let added = self.peer_keys.add(content, entry.time);
             self.findings.extend(added.err().map(|what| Finding::at(index, what)));

@@ -85,6 +85,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::TimeWentBack));
         }
         self.last_time = self.last_time.max(entry.time);
+        self.follow_period(index, entry);
         self.date_pruned(index);
         // [AUD-1] The log MUST start with an `opened` entry that has the digest of its origin.
         if index == 0 && !self.opens_log(entry) {

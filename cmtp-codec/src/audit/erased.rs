@@ -57,15 +57,6 @@ impl Erased {
         self.expired.emptied(index);
     }
 
-    /// Processes an `expired` entry.
-    pub(crate) fn add_expiry_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
-        let Some(expiry) = Expiry::read(index, note) else {
-            return Some(Finding::at(index, What::BadExpiry));
-        };
-        self.add_expiry(expiry);
-        None
-    }
-
     pub(crate) fn add_expiry(&mut self, expiry: Expiry) {
         self.expired.note(expiry);
     }

@@ -92,6 +92,11 @@ pub struct Summary {
     pub restores: Vec<Restore>,
     /// The period that was not checked, if the node has pruned its journal. `entries` includes it.
     pub pruned: Option<Pruned>,
+    /// The first entry of the retention period that has expired, or that a fleet has removed. See
+    /// [`Auditor::expect_retained_since`](super::Auditor::expect_retained_since).
+    pub expired_early: Option<u64>,
+    /// The entries of that period that record an erasure.
+    pub erasures_in_period: u64,
 }
 
 /// The start of a new log, by which a node declares a restore from a backup.

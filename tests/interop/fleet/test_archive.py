@@ -217,6 +217,20 @@ class Failures(Single):
         self.node.start().stop()
         self.audit()
 
+    def test_a_stale_checkpoint_does_not_hide_a_destroyed_key(self):
+        # [ARC-7] [AUD-32]
+        self.start()
+        checkpoint = f"records/{self.node.directory}/checkpoint"
+        until("there is a checkpoint", lambda: self.storage.list(checkpoint))
+        stale = self.storage.request("GET", checkpoint)
+        self.fill()
+        self.node.stop()
+        self.storage.request("PUT", checkpoint, stale)
+        self.audit("--since", "1h")
+        keys = self.objects("keys", "keys")[0]
+        self.storage.request("PUT", keys, self.storage.request("GET", keys)[:-64] + bytes(64))
+        self.assertIn("after --since that have expired or were removed", self.audit("--since", "1h", code=5).stdout)
+
     def test_a_changed_or_shortened_archive_is_invalid(self):
         # [ARC-7] [ARC-8]
         self.start()

@@ -399,3 +399,6 @@ class Erasure(Fleet):
         self.maintain()
         self.assertEqual([self.texts(text) for text in ("private", "kept")], [0, 1])
         self.audit()
+        # [AUD-32]
+        self.audit("--since", "2h")
+        self.assertIn("after --since that have expired", self.audit("--since", "6h", code=5).stdout)

@@ -67,8 +67,8 @@ use crate::terminal::{self, say};
 ///
 ///   sound       (exit 0)  no check failed, and you trust the node
 ///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node,
-///                         a --receipt could not be checked, or the node has pruned entries
-///                         that --since does not exclude
+///                         a --receipt could not be checked, the node has pruned entries that
+///                         --since does not exclude, or a message after --since has expired
 ///   invalid     (exit 4)  a check failed; the output names it
 ///   empty       (exit 2)  the journal has no entries
 ///
@@ -143,8 +143,9 @@ pub(crate) struct Verify {
     /// node.
     #[arg(long, value_name = "TIME", value_parser = cmtp_client::text::duration)]
     max_age: Option<Duration>,
-    /// Accept that the node has pruned its entries before this time, such as 30d or 2026-03-01. All remaining
-    /// entries are still checked.
+    /// Start of the agreed retention period, such as 30d or 2026-03-01. Earlier entries may be pruned,
+    /// and later messages must not have expired, which is checked only with the keys. All remaining entries
+    /// are still checked.
     #[arg(long, value_name = "TIME", value_parser = micros)]
     since: Option<u64>,
     /// Print all counts on a terminal too.
@@ -407,6 +408,7 @@ impl Verify {
         }
         options.decide = self.decide;
         options.max_age = self.max_age;
+        options.retained_since = self.since;
         for name in &self.receipt {
             let bytes = terminal::read_file(name, limits::STORED_MAX)?;
             let replay =

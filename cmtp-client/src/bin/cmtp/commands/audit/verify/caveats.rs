@@ -22,6 +22,7 @@ pub(super) fn of(report: &AuditReport) -> Vec<String> {
     let summary = &report.summary;
     let mut lines = Vec::from_iter(fleet_state(report));
     lines.extend(pruned(report));
+    lines.extend(retention(report));
     lines.extend(receipts(summary));
     lines.extend(messages(summary));
     lines.extend(report.skipped.lines());
@@ -80,6 +81,27 @@ fn pruned(report: &AuditReport) -> Vec<String> {
              pruned their hashes"
                 .to_owned(),
         );
+    }
+    lines
+}
+
+/// [AUD-32]
+fn retention(report: &AuditReport) -> Vec<String> {
+    let Summary { expired_early, erasures_in_period, ref checks, .. } = report.summary;
+    let mut lines = Vec::from_iter(expired_early.map(|index| {
+        format!("not checked: messages after --since that have expired or were removed; the first is at entry {index}")
+    }));
+    if report.since > 0 && !checks.contains(&Check::Messages) {
+        lines.push(
+            "not checked: whether messages after --since have expired, which needs the records and \
+             their keys"
+                .to_owned(),
+        );
+    }
+    if erasures_in_period > 0 {
+        lines.push(format!(
+            "erasures on request after --since: {erasures_in_period}; ask the operator for their reasons"
+        ));
     }
     lines
 }

@@ -65,9 +65,11 @@ impl AuditReport {
         }
     }
 
-    /// [AUD-31] Returns whether the node has pruned entries or hashes that the user wants to have checked.
+    /// [AUD-31] [AUD-32] Returns whether the node has removed entries, hashes or messages that the user
+    /// wants to have checked.
     pub(super) fn lacks_period(&self) -> bool {
         self.summary.pruned.is_some_and(|it| it.time >= self.since || it.has_lost_checkpoints)
+            || self.summary.expired_early.is_some()
     }
 
     /// [AUD-27] Returns whether a receipt was not found, although its entry has had time to arrive.
@@ -102,6 +104,8 @@ impl AuditReport {
             text.push_str(&format!("restore {index} {log} {lost}\n"));
         }
         text.extend(self.summary.pruned.map(|it| format!("pruned {} {}\n", it.index, it.time)));
+        text.extend((self.since > 0).then(|| format!("since {}\n", self.since)));
+        text.extend(self.summary.expired_early.map(|index| format!("expired {index}\n")));
         text.extend(self.state.map(|state| format!("fleet {state}\n")));
         text.push_str(if self.is_witnessed {
             "witnesses required\n"
@@ -162,6 +166,9 @@ impl AuditReport {
         });
         if let Some(it) = self.summary.pruned {
             json["pruned"] = json!({ "index": it.index, "time": it.time, "kept": it.kept });
+        }
+        if let Some(index) = self.summary.expired_early {
+            json["expired"] = json!(index);
         }
         if let Some(state) = self.state {
             json["state"] = json!(state.as_str());
