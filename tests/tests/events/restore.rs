@@ -30,9 +30,10 @@ async fn a_position_is_checked_even_after_its_number_was_reused() {
     let channel = caller.channel();
     write(&channel, "0xEW:orders", "kept").await;
     // A node that starts from a plain copy does not know that it was restored, and accepts writes at once.
-    node.stop();
+    // This node is only paused, because the first checkpoint after a restart may cover entries that the copy lacks.
+    node.signal("STOP");
     copy(node.data(), &folder.path().join("copy"));
-    node.restart();
+    node.signal("CONT");
     write(&channel, "0xEW:orders", "lost").await;
     write(&channel, "0xSW:0x001:color", "lost").await;
     let mut reader = follow(&caller, "0xE:orders", Beginning::Event(1));

@@ -14,9 +14,11 @@ const below = bound => (seed = seed * 48271 % 2147483647) % bound;
 const pick = all => all[below(all.length)];
 
 // No call is near the edge of a period such as "Last 7 days", but many are near midnight in UTC.
+// Nor is one at a full minute, where a bar of the chart ends, because the node's clock is set only to the second.
 const HOUR = 3_600_000, DAY = 24 * HOUR;
 const now = Date.now(), midnight = now - now % DAY;
-const times = [62, 45, 33, 20, 12, 3].flatMap(days => [-5, -0.5, 0.5, 9].map(hours => midnight - days * DAY + hours * HOUR)).concat(now - 5 * HOUR, now - 10_000);
+const times = [62, 45, 33, 20, 12, 3].flatMap(days => [-5, -0.5, 0.5, 9].map(hours => midnight - days * DAY + hours * HOUR + 20_000))
+  .concat([5 * HOUR, 60_000].map(age => now - age - now % 60_000 + 20_000));
 const setClock = time => {
   const file = environment.FAKETIME_TIMESTAMP_FILE;
   writeFileSync(`${file}.new`, `-${Math.max(0, Math.round((Date.now() - time) / 1000))}\n`);
