@@ -290,10 +290,16 @@ async fn an_audit_is_not_sound_for_a_period_in_which_a_message_has_expired() {
         }
     }
     let report = scene.home.file("report");
-    let signed = ["--keys", keys, "--since", "7h", "--report", report.to_str().unwrap()];
-    scene.audit(&archive, &signed);
-    let expiry = format!("\nexpired {}\n", expired[1]["begin"]);
-    assert_has(&fs::read_to_string(&report).unwrap(), &["\nsince 1", &expiry]);
+    for (options, expiry) in [
+        (&["--keys", keys, "--since", "7h"][..], expired[1]["begin"].to_string()),
+        (&["--keys", keys, "--since", "5h"], "none".to_owned()),
+        (&["--since", "7h"], "not checked".to_owned()),
+    ] {
+        let audit = ["audit", "verify", to, "--report", report.to_str().unwrap()];
+        scene.clock.cmtp(&scene.home, &[&audit, options].concat());
+        let lines = format!("\nexpired {expiry}\nerasures 1\n");
+        assert_has(&fs::read_to_string(&report).unwrap(), &["\nsince 1", &lines]);
+    }
     let keyless = ["audit", "verify", to, "--pin", &scene.node.did, "--since", "7h"];
     let keyless = scene.clock.cmtp(&scene.home, &keyless).succeeded().out();
     assert_has(&keyless, &["not checked: whether messages after --since have expired"]);

@@ -1,7 +1,9 @@
 //! The result of one node's audit, as JSON and as the lines of a signed report.
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::audit::{Finding, Restore, Summary, UncheckedReceipt, UncheckedReceiptReason};
+use cmtp_codec::audit::{
+    Check, Finding, Restore, Summary, UncheckedReceipt, UncheckedReceiptReason,
+};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
 use serde_json::json;
@@ -104,8 +106,7 @@ impl AuditReport {
             text.push_str(&format!("restore {index} {log} {lost}\n"));
         }
         text.extend(self.summary.pruned.map(|it| format!("pruned {} {}\n", it.index, it.time)));
-        text.extend((self.since > 0).then(|| format!("since {}\n", self.since)));
-        text.extend(self.summary.expired_early.map(|index| format!("expired {index}\n")));
+        text.extend((self.since > 0).then(|| self.period_lines()));
         text.extend(self.state.map(|state| format!("fleet {state}\n")));
         text.push_str(if self.is_witnessed {
             "witnesses required\n"
@@ -119,6 +120,17 @@ impl AuditReport {
         }
         text.push_str("completeness not checked\n");
         text
+    }
+
+    /// [AUD-32] Returns the lines of a report about the period of `--since`.
+    fn period_lines(&self) -> String {
+        let expired = match self.summary.expired_early {
+            Some(index) => index.to_string(),
+            None if self.summary.checks.contains(&Check::Messages) => "none".to_owned(),
+            None => "not checked".to_owned(),
+        };
+        let erasures = self.summary.erasures_in_period;
+        format!("since {}\nexpired {expired}\nerasures {erasures}\n", self.since)
     }
 
     pub(super) fn json(&self) -> serde_json::Value {
