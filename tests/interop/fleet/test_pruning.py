@@ -511,4 +511,6 @@ class InAFleet(Console):
         self.assert_served()
         self.retire_and_erase()
         self.assertIn(UNCHECKED_PERIOD, self.audit(code=5).stdout)
-        self.audit("--since", "2h")
+        # [AUD-32] The fleet's statement for the retired node does not say whether a call was erased or has expired.
+        report = self.audit("--since", "2h", code=5).stdout
+        self.assertRegex(report, r"(?s)consistent, \d+ entries, retired.*expired or were removed.*sound, \d+ entries, active")
