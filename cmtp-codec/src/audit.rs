@@ -212,9 +212,11 @@ impl Auditor {
     /// this after the last commit.
     pub fn accept_erased_beyond_checkpoint(&mut self) {
         let size = self.tree.size();
-        self.note_unrecorded_from(size);
-        let pieces = Vec::from_iter((size < self.next).then(|| size..=self.next - 1));
-        self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
+        if size < self.next {
+            self.count_unrecorded_from(size);
+            let pieces = vec![size..=self.next - 1];
+            self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
+        }
     }
 
     /// [FLT-8] Accepts the keys that the node's fleet has destroyed. Call this after the last commit.

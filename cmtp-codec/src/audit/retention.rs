@@ -32,12 +32,13 @@ impl Auditor {
         self.erased.add_expiry(expiry);
     }
 
-    /// Counts a key as expired if it is destroyed from the entry `start` on, and no entry records that.
-    pub(super) fn note_unrecorded_from(&mut self, start: u64) {
-        if let Some(first) = self.first_retained {
-            let unrecorded = self.erased.finish().filter_map(|finding| finding.index);
-            let early = unrecorded.filter(|index| *index >= first.max(start));
-            self.summary.expired_early = early.chain(self.summary.expired_early).min();
+    /// [ARC-7] Counts the erased messages from the entry `start` on whose erasure no entry records.
+    pub(super) fn count_unrecorded_from(&mut self, start: u64) {
+        let unrecorded = self.erased.finish().filter_map(|finding| finding.index);
+        for index in unrecorded.filter(|index| *index >= start) {
+            self.summary.erasures_unrecorded += 1;
+            let early = self.first_retained.is_some_and(|first| index >= first).then_some(index);
+            self.summary.expired_early = early.into_iter().chain(self.summary.expired_early).min();
         }
     }
 }

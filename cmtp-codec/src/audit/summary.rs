@@ -52,6 +52,8 @@ pub struct Summary {
     pub has_uncounted_erasures: bool,
     /// Recent erasures whose keys are still in the archive. They are in no other count.
     pub erasures_pending: u64,
+    /// Erased messages beyond an archive's checkpoint whose erasure no entry records yet.
+    pub erasures_unrecorded: u64,
     /// Messages whose records were not checked, because they are forgotten or their keys are
     /// unavailable.
     pub not_checked: u64,

@@ -229,6 +229,7 @@ class Failures(Single):
         self.audit("--since", "1h")
         keys = self.objects("keys", "keys")[0]
         self.storage.request("PUT", keys, self.storage.request("GET", keys)[:-64] + bytes(64))
+        self.assertIn("that no entry records yet: 1;", self.audit().stdout)
         self.assertIn("after --since that have expired or were removed", self.audit("--since", "1h", code=5).stdout)
 
     def test_a_changed_or_shortened_archive_is_invalid(self):

@@ -145,6 +145,13 @@ fn messages(summary: &Summary) -> Vec<String> {
             "the archive still has the keys of recently erased messages: {erasures_pending}"
         ));
     }
+    // [ARC-7]
+    if summary.erasures_unrecorded > 0 {
+        lines.push(format!(
+            "erased messages after the checkpoint that no entry records yet: {}; if the next audit has them too, ask the operator",
+            summary.erasures_unrecorded
+        ));
+    }
     // [RCP-15]
     if let Some(first) = &summary.first_skew {
         lines.push(format!(
