@@ -32,7 +32,7 @@ pub enum Hint {
     /// The filter asks for status 401, but a call without valid credentials is not journalled.
     NotJournalled,
     /// The filter asks for status 500, and has left out this many writes with an unknown outcome and a
-    /// status of 502 to 504. A gateway sends 500 for those that the node has failed.
+    /// status of 502 to 504. A gateway sends 500 for these, unless the status is the API's own.
     UnknownOutcomes(usize),
     /// This many requests were left out because they are below a target of the filter.
     Below(usize),
