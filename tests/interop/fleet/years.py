@@ -396,7 +396,7 @@ def main(folder):
         assert site.run(f"cmtp verify first.cmtp --pin {site.did} --witnesses witness.policy", programs=programs).startswith("authentic")
     site.stop(signal.SIGTERM)
     site.run("cmtpd journal check")
-    audit = site.run(f"cmtp audit verify --pin {site.did} --since 9d")
+    audit = site.run(f"cmtp audit verify --pin {site.did} --since 10d")
     assert audit.startswith("sound"), audit
     assert_level(years)
 
