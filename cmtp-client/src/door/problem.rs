@@ -176,12 +176,13 @@ impl Problem {
         }
         let status = answer.status();
         let is_outcome_unknown = is_write && answer.is_outcome_unknown();
+        let must_not_repeat = must_not_repeat(answer, is_write);
         let layer = answer.status_details().layer;
         let is_of_service = layer.is_some_and(is_service_error);
         // [IDM-11] This 422 follows the door's own retry, and says nothing about the request.
         let is_repeated = is_outcome_unknown && !is_of_service && status == Status::ID_REUSED;
         let sent = if is_repeated { Status::INTERNAL_ERROR } else { status };
-        let http = http_status(sent, is_outcome_unknown && !layer.is_some_and(keeps_status));
+        let http = http_status(sent, must_not_repeat);
         let detail = match answer.detail().unwrap_or_default() {
             detail if answer.is_from_peer() => format!("from the peer: {detail}"),
             detail => detail.to_owned(),
@@ -195,7 +196,7 @@ impl Problem {
             },
             detail,
             remedy: answer.remedy().map(str::to_owned),
-            retry_after: answer.retry_after(),
+            retry_after: answer.retry_after().filter(|_| !must_not_repeat),
             is_outcome_unknown,
             is_of_service,
             word: match answer.refused_at() {
@@ -286,9 +287,8 @@ impl IntoResponse for Problem {
         if let Some(seconds) = self.retry_after {
             headers.insert(header::RETRY_AFTER, seconds.into());
         }
-        // [HTP-49] Many SDKs send a write again after a 500, unless this header forbids it.
         if self.is_outcome_unknown && !self.is_of_service {
-            headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
+            forbid_retry(headers);
         }
         headers.extend(self.header.map(|header| *header));
         response
@@ -308,10 +308,22 @@ pub fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
     http.unwrap_or(StatusCode::BAD_GATEWAY)
 }
 
-/// Returns whether the error of a target route passes unchanged, even if clients repeat a write after it. Only
-/// an HTTP service has chosen its status with such clients in mind.
-pub(super) fn keeps_status(layer: &Layer) -> bool {
-    is_service_error(layer) && layer.literal(binding::SERVICE_ERROR_CODE).is_none()
+/// [HTP-49] Returns whether the gateway must keep its client from repeating a write. Only an HTTP service has
+/// chosen its status and headers with such clients in mind, so they pass unchanged.
+pub(super) fn must_not_repeat(answer: ResponseView<'_>, is_write: bool) -> bool {
+    let is_of_http_service = |layer: &Layer| {
+        is_service_error(layer) && layer.literal(binding::SERVICE_ERROR_CODE).is_none()
+    };
+    is_write
+        && !answer.is_success()
+        && answer.is_outcome_unknown()
+        && !answer.status_details().layer.is_some_and(is_of_http_service)
+}
+
+/// [HTP-49] Many SDKs send a write again after a 500, unless `x-should-retry` forbids it.
+pub(super) fn forbid_retry(headers: &mut HeaderMap) {
+    headers.remove(header::RETRY_AFTER);
+    headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
 }
 
 /// Returns the trailers that report a status.

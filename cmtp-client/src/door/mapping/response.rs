@@ -17,7 +17,7 @@ use crate::door::mapping::headers;
 use crate::door::mapping::location;
 use crate::door::mapping::request::{EXCHANGE, HttpRequest, STATE_TAG};
 use crate::door::memory::Memory;
-use crate::door::problem::{Problem, http_status, keeps_status};
+use crate::door::problem::{Problem, forbid_retry, http_status, must_not_repeat};
 use crate::message::response::{Answer, ResponseView};
 
 /// Converts a complete response. The HTTP body is the response's body, or the stored exchange if
@@ -30,12 +30,14 @@ pub(super) fn whole(
 ) -> Response {
     let layer = answer.status_details().layer;
     let is_of_service = layer.is_some_and(is_service_error);
-    let is_outcome_unknown =
-        http_request.is_write && answer.is_outcome_unknown() && !layer.is_some_and(keeps_status);
-    let status = http_status(answer.status(), is_outcome_unknown);
+    let must_not_repeat = must_not_repeat(answer.view(), http_request.is_write);
+    let status = http_status(answer.status(), must_not_repeat);
     let mut headers =
         layer.map(|layer| headers(layer, answer.secrets(), route)).unwrap_or_default();
     location::map_urls(answer, &mut headers);
+    if must_not_repeat {
+        forbid_retry(&mut headers);
+    }
     if http_request.wants_exchange {
         return exchange(status, headers, memory.charge(answer.to_saved().to_stored()));
     }

@@ -204,8 +204,10 @@ fn errors(shop: &mut Shop) {
         (410, "410 Gone", FieldIndex::NO_EFFECT),
         (503, "503 Service Unavailable", FieldIndex::OUTCOME_UNKNOWN),
     ] {
+        // [HTP-49] Only an HTTP service decides whether HTTP clients repeat a write.
+        let sent = if status == 503 && shop.service.to.starts_with("nats") { 500 } else { status };
         let (response, _) = shop
-            .passes(&shop.post("/orders/create", "qty").header(FAIL, &status.to_string()), status);
+            .passes(&shop.post("/orders/create", "qty").header(FAIL, &status.to_string()), sent);
         assert_eq!([response.header("x-region"), &response.text()], ["north", "qty"]);
         let proof = shop.public.proof(response.header("cmtp-proof"));
         let shown = Shown::of(&proof.message.links);

@@ -10,7 +10,7 @@ use cmtp_spec::binding;
 use crate::door::mapping::grpc;
 use crate::door::mapping::headers;
 use crate::door::mapping::response::complete_body;
-use crate::door::problem::{Problem, http_status};
+use crate::door::problem::{Problem, forbid_retry, http_status, must_not_repeat};
 use crate::door::user::Share;
 use crate::message::response::ResponseView;
 
@@ -40,8 +40,12 @@ impl HttpClient<'_> {
         }
         let mut headers = self.headers(layer, answer.secrets());
         let body = complete_body(answer, &self.head.method, &mut headers, memory);
+        let must_not_repeat = must_not_repeat(answer, self.is_write);
+        if must_not_repeat {
+            forbid_retry(&mut headers);
+        }
         let mut response = Response::new(body);
-        *response.status_mut() = http_status(answer.status(), false);
+        *response.status_mut() = http_status(answer.status(), must_not_repeat);
         *response.headers_mut() = headers;
         Ok(if self.is_grpc { grpc::complete(response, answer) } else { response })
     }
