@@ -1,8 +1,12 @@
 //! Errors as a peer sees them: `cmtp-spec/spec/08-statuses.md`.
 
+mod call_end;
+
 use bytes::Bytes;
 use cmtp_codec::{Field, Layer, Salt, refusal_fields};
 use cmtp_spec::{EntryFlags, FieldClass, FieldIndex, LayerFlags, Remedy, Status, limits, remedies};
+
+pub(crate) use self::call_end::CallEnd;
 
 /// An error response: a status of 400 or above, a remedy and a message.
 ///
@@ -119,7 +123,7 @@ impl ServiceResponse {
 
 /// [NAT-5] Returns the error for a service that has not responded by the deadline.
 pub(crate) fn deadline_exceeded() -> Refusal {
-    Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not respond in time")
+    CallEnd::Late.refusal(DEADLINE_EXCEEDED, false)
 }
 
 /// Returns the error for a response whose headers do not fit in a layer.
@@ -141,7 +145,9 @@ pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     if refusal.no_effect {
         return refusal.mark(layer).with_public(Field::flag(FieldIndex::NO_EFFECT));
     }
-    let refusal = refusal.clone().with_remedy(remedies::LOOK_BEFORE_RETRY);
+    // [NAT-37] Nothing may invite a retry of a write that may have run.
+    let refusal = Refusal { retry_after: None, ..refusal.clone() };
+    let refusal = refusal.with_remedy(remedies::LOOK_BEFORE_RETRY);
     refusal.mark(layer).with_public(Field::flag(FieldIndex::OUTCOME_UNKNOWN))
 }
 
@@ -165,5 +171,6 @@ pub(crate) fn shortened(detail: &str) -> String {
     format!("{head}…{tail}")
 }
 
+pub(crate) const DEADLINE_EXCEEDED: &str = "the service did not respond in time";
 /// Bytes that are kept at each end of a shortened detail.
 const DETAIL_END_BYTES: usize = 200;

@@ -316,7 +316,6 @@ impl Routes {
             Destination::Nats(_) | Destination::PlainNats(_) => {
                 let bus =
                     bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
-                let bus = bus.for_route(route);
                 if route.actors.is_empty() {
                     let service = Arc::new(nats::Plain::new(
                         bus,

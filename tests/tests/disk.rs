@@ -190,6 +190,31 @@ async fn a_full_disk_loses_no_response_in_async_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_does_not_deny_an_earlier_attempt() {
+    // [JRN-4]
+    let volume = Volume::new(24);
+    let upstream = crate::api::upstream::Upstream::start();
+    let route = format!(
+        "[[route]]\napi = 'shop'\nto = '{}'\nwithhold-response = ['/pay']\n",
+        upstream.url()
+    );
+    let node = Node::start_in(volume.path(), &format!("{CONFIG}{route}"), &[]);
+    let caller = Caller::new(&node);
+    let connection = caller.connect().await;
+    let body = "x".repeat(20_000);
+    let write = caller.write(&connection, "0xSW:shop:pay", &body);
+    assert!(connection.send(&write).await.unwrap().is_success());
+    let _ballast = volume.fill();
+    for size in [20_000, 1] {
+        let echo = || caller.write(&connection, "0xS:echo", &body[..size]);
+        while connection.send(&echo()).await.unwrap().status() != Status::STORAGE_FULL {}
+    }
+    // The journal has neither the response nor room for this rejection.
+    let retry = connection.send(&write).await.unwrap();
+    assert_eq!((retry.status(), retry.is_outcome_unknown()), (Status::ID_REUSED, true));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outcome_that_did_not_fit_is_recorded_as_unknown_once_space_is_freed() {
     // [IDM-2] [RCP-3]
     let (volume, nats) = (Volume::new(24), NatsServer::start());
@@ -213,8 +238,10 @@ async fn an_outcome_that_did_not_fit_is_recorded_as_unknown_once_space_is_freed(
         let request = caller.write(&connection, "0xSW:large", "");
         let answer = caller.insist(&mut connection, &request).await;
         if !answer.is_success() {
-            assert_eq!(answer.status(), Status::STORAGE_FULL);
             assert!(answer.is_outcome_unknown(), "the intent has room where an outcome has none");
+            // [NAT-37] The response neither denies the write nor invites another.
+            assert_eq!((answer.status(), answer.retry_after()), (Status::INTERNAL_ERROR, None));
+            assert!(answer.detail().unwrap().contains("may have executed"), "{answer:?}");
             let receipt = answer.replay().message.seal.receipt.clone().unwrap();
             let entry = (receipt.statement.mode, receipt.entry_type, receipt.entry_flags);
             let unknown = (JournalMode::NONE, EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN);

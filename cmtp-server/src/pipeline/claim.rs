@@ -12,7 +12,7 @@ use crate::pipeline::Pipeline;
 use crate::pipeline::admit::{self, Admission};
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::exchange::{RETRY_AFTER, unrecorded};
+use crate::pipeline::exchange::{RETRY_AFTER, unrecorded, unrecorded_response};
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
@@ -192,7 +192,10 @@ impl IdClaims<'_> {
                 Claim::Unknown(claimed, pieces) => {
                     return match self.pipeline.ledger.close_write(claimed, &pieces).await {
                         Ok(closed) => self.recorded(closed),
-                        Err(short) => IdClaim::Rejected(unrecorded(short)),
+                        Err(short) => IdClaim::Rejected(
+                            unrecorded_response(short, true)
+                                .with_remedy(remedies::LOOK_BEFORE_RETRY),
+                        ),
                     };
                 }
                 // [IDM-7] A repeatable write MUST NOT be rejected for lack of a record.

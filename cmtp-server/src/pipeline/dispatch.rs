@@ -23,7 +23,7 @@ use crate::pipeline::outlet::Outlet;
 use crate::pipeline::record;
 use crate::pipeline::stops::StopSignal;
 use crate::pipeline::stream::{STOPPING, is_open_ended};
-use crate::refusal::{Refusal, deadline_exceeded};
+use crate::refusal::{CallEnd, Refusal, deadline_exceeded};
 use crate::routes::Route;
 use crate::service::plan::{
     BodyCheck, Context, Handling, OnStop, Outcome, Plan, Request, Role, Work,
@@ -38,7 +38,9 @@ pub(super) struct Job<'a> {
     pub(super) handling: Handling,
     /// The time of the dispatch, in microseconds since 1970.
     pub(super) time: u64,
+    /// The time from the dispatch to the deadline.
     pub(super) time_left: Duration,
+    started: Instant,
     /// The request's layers, for a layered service.
     layers: Option<Box<Dispatched>>,
     pub(super) stop: Option<StopSignal<'a>>,
@@ -131,7 +133,8 @@ impl<'a> Exchange<'a, '_> {
         let stop = (handling.on_stop == OnStop::Cancel).then(|| self.response.outlet.stop_signal());
         let is_awaited = matches!(handling.on_stop, OnStop::Finish | OnStop::Cancel);
         let in_flight = is_awaited.then(|| self.pipeline.traffic.http_call()).flatten();
-        Ok(Job { route, handling, time, time_left, layers: None, stop, in_flight })
+        let started = Instant::now();
+        Ok(Job { route, handling, time, time_left, started, layers: None, stop, in_flight })
     }
 
     /// Appends the dispatch layer if the service is outside the node, and journals a write's intent.
@@ -184,10 +187,19 @@ impl<'a> Exchange<'a, '_> {
             Ok(work) => work,
             Err(refusal) => return Ok(Err(refusal).into()),
         };
+        let is_sent_write = targets.last().is_write() && job.handling.dispatch.is_some();
+        let mut time_left = job.time_left;
+        if is_sent_write {
+            // [NAT-40] The wait for the intent counts, and a write is never sent after its deadline.
+            time_left = time_left.saturating_sub(job.started.elapsed());
+            if time_left.is_zero() {
+                return Ok(Err(CallEnd::Undelivered.refusal(SLOW_INTENT, true)).into());
+            }
+        }
         let call = &Call {
             subject: job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject),
             dispatched: job.layers.as_deref(),
-            ..self.call(targets, job.time_left)
+            ..self.call(targets, time_left)
         };
         let rights = &|| targets.rights();
         let running = work.run(Context {
@@ -197,6 +209,7 @@ impl<'a> Exchange<'a, '_> {
             order: &self.pipeline.order,
             tasks: &self.pipeline.tasks,
             time: job.time,
+            is_callers_deadline: job.is_callers_deadline(),
             input: None,
             span,
         });
@@ -204,7 +217,6 @@ impl<'a> Exchange<'a, '_> {
         let is_cancellable = !call.target.is_write() && !job.handling.outlives_caller;
         // [JRN-23] A read that a service has received gets an entry, however it ends.
         let is_sent_read = is_cancellable && job.handling.dispatch.is_some();
-        let is_sent_write = call.target.is_write() && job.handling.dispatch.is_some();
         let result = tokio::select! {
             biased;
             // The next leader ends the write's entry, so a write that still waits must never be sent.
@@ -267,6 +279,10 @@ impl<'a> Exchange<'a, '_> {
 }
 
 impl Job<'_> {
+    pub(super) fn is_callers_deadline(&self) -> bool {
+        self.time_left < self.route.timeout
+    }
+
     /// Adds the likely cause to a missed deadline, and a similar target to a missing key.
     pub(super) fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
         let Targets { live, iam, admitted, .. } = targets;
@@ -284,7 +300,7 @@ impl Job<'_> {
             refusal.detail = detail.to_owned();
         } else if self.handling.dispatch.is_some() {
             let limit = format_duration(self.route.timeout);
-            refusal.detail += &match self.time_left < self.route.timeout {
+            refusal.detail += &match self.is_callers_deadline() {
                 true => format!(": the caller's own deadline passed; the route allows {limit}"),
                 false => format!(": the route's timeout-ms allows {limit}"),
             };
@@ -318,6 +334,7 @@ pub(super) fn cancelled() -> Refusal {
     Refusal::new(CLIENT_CLOSED_REQUEST, "the client left before the service responded")
 }
 
+const SLOW_INTENT: &str = "the deadline passed while the node waited for its journal";
 const ENDED_BY_DOOR: &str = "the door ended the call before the service responded, because its client left or the user's credential ended";
 /// Most reads are over by then, and so need no copy of their caller's rights.
 pub(super) const RECHECK_AFTER: Duration = Duration::from_millis(250);

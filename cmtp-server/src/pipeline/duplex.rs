@@ -138,6 +138,7 @@ async fn await_head(
         order: &exchange.pipeline.order,
         tasks: &exchange.pipeline.tasks,
         time: job.time,
+        is_callers_deadline: job.is_callers_deadline(),
         input: Some(input),
         span,
     });

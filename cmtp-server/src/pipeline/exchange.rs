@@ -8,7 +8,7 @@ use cmtp_client::door::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Layer};
-use cmtp_spec::{EntryFlags, EntryType, Status, Step, binding};
+use cmtp_spec::{EntryFlags, EntryType, Status, Step, binding, remedies};
 use uuid::Uuid;
 
 use crate::pipeline::Pipeline;
@@ -25,7 +25,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::resolve;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::{record, withhold};
-use crate::refusal::Refusal;
+use crate::refusal::{CallEnd, Refusal};
 use crate::service::plan::{Needs, Role};
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
@@ -226,20 +226,18 @@ impl Exchange<'_, '_> {
             return Err(Fault::Journal(error));
         }
         if self.response.rewind_to_dispatch() {
-            self.response.reject_dispatched(&unrecorded(error))?;
+            self.response.reject_dispatched(&unrecorded_response(error, true))?;
             return self
                 .response
                 .finish_unrecorded(EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
                 .await;
         }
-        let mut refusal = unrecorded(error);
-        if self.has_dispatched {
-            refusal.detail = format!(
-                "{error}; the service has received this read, but its response is withheld"
-            );
-        }
         self.response.rewind_to_origin()?;
-        admission.reject(refusal);
+        if self.has_dispatched {
+            admission.reject(unrecorded_response(error, false));
+        } else if !admission.outcome.as_ref().is_err_and(reports_earlier_attempt) {
+            admission.reject(unrecorded(error));
+        }
         self.append_admit(admission)?;
         self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
@@ -283,19 +281,31 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// Returns the error for a journal that temporarily cannot accept entries.
+/// Returns the error for a request that the journal temporarily cannot accept, before it has run.
+///
+/// An earlier attempt with the same id may have run, unless the id was looked up.
 pub(crate) fn unrecorded(error: JournalError) -> Refusal {
-    let (status, detail) = match error {
-        JournalError::GivenUp => (
-            Status::UNAVAILABLE,
-            "a write in the same commit was abandoned; the request was not executed",
-        ),
-        JournalError::NoDescriptor => {
-            (Status::UNAVAILABLE, "the journal cannot open a file; the request was not executed")
-        }
-        _ => (Status::STORAGE_FULL, "the journal is full; the request was not executed"),
-    };
-    Refusal::new(status, detail).after(RETRY_AFTER)
+    let (status, cause) = shortage(error);
+    Refusal::new(status, format!("{cause}; this attempt was not executed")).after(RETRY_AFTER)
+}
+
+/// Returns the error for a request that a service has received, but whose end the journal cannot accept.
+pub(super) fn unrecorded_response(error: JournalError, is_write: bool) -> Refusal {
+    let (status, cause) = shortage(error);
+    CallEnd::Unrecorded(status).refusal(cause, is_write)
+}
+
+const fn shortage(error: JournalError) -> (Status, &'static str) {
+    match error {
+        JournalError::GivenUp => (Status::UNAVAILABLE, "a write in the same commit was abandoned"),
+        JournalError::NoDescriptor => (Status::UNAVAILABLE, "the journal cannot open a file"),
+        _ => (Status::STORAGE_FULL, "the journal is full"),
+    }
+}
+
+/// [JRN-4] Returns whether a rejection says that an earlier attempt may have run, which a 507 would hide.
+fn reports_earlier_attempt(refusal: &Refusal) -> bool {
+    refusal.status == Status::RUNNING || refusal.remedy == Some(remedies::LOOK_BEFORE_RETRY)
 }
 
 /// Seconds before a retry, if a write is still running or the journal is short of a resource.

@@ -208,6 +208,8 @@ pub(crate) struct Context<'a, 'p> {
     pub(crate) tasks: &'a Arc<TaskCreators>,
     /// The time of the request's last layer, in microseconds since 1970.
     pub(crate) time: u64,
+    /// Whether the caller has chosen an earlier deadline than the route's.
+    pub(crate) is_callers_deadline: bool,
     /// Set for a duplex call.
     pub(crate) input: Option<Input>,
     /// The request's server span, if spans are on.

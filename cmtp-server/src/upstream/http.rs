@@ -36,7 +36,6 @@ mod websocket;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use cmtp_codec::PublicKey;
@@ -85,8 +84,6 @@ pub(crate) struct HttpService {
     resumption: Resumption,
     duplex: DuplexRoute,
     services: Services,
-    /// The route's time for a response. A shorter one is the caller's choice.
-    timeout: Duration,
     /// Headers with the service's own credentials.
     credentials: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
@@ -101,6 +98,8 @@ struct HttpRequest<'a> {
     service: &'a HttpService,
     connections: &'a Connections,
     is_repeatable: bool,
+    /// Whether the caller chose the deadline. Known once the request runs.
+    is_callers_deadline: bool,
     line: RequestLine,
     headers: HeaderMap,
     /// Whether the caller sent `http-path`.
@@ -228,7 +227,6 @@ impl HttpService {
                 body_max,
             },
             signer,
-            timeout: route.timeout,
             responses: ResponseReader {
                 filter,
                 path: http.path.clone(),
@@ -366,6 +364,7 @@ impl HttpService {
             connections,
             // [HTP-14] A node MUST NOT repeat a `POST`, even as a read.
             is_repeatable: !target.is_write() && line.method != Method::POST && duplex.is_none(),
+            is_callers_deadline: false,
             line,
             headers,
             has_path: origin.literal(binding::HTTP_PATH).is_some(),

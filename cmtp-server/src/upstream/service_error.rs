@@ -6,7 +6,7 @@ use cmtp_codec::Field;
 use cmtp_spec::{Remedy, Status, binding, remedies};
 use hyper::header::{HeaderMap, RETRY_AFTER};
 
-use crate::refusal::{Refusal, ServiceResponse};
+use crate::refusal::{CallEnd, Refusal, ServiceResponse};
 
 /// An error status of the service itself.
 pub(super) struct ServiceError {
@@ -25,6 +25,7 @@ pub(super) struct ErrorResponse<'a> {
     pub(super) fields: Vec<Field>,
     /// The body, or the reason that it is omitted, such as "was truncated".
     pub(super) body: Result<Bytes, String>,
+    pub(super) is_write: bool,
     /// Whether a status below 500 means that a write had no effect.
     pub(super) is_harmless: bool,
 }
@@ -37,16 +38,17 @@ impl ServiceError {
     /// Returns the rejection for a complete response. Its status passes even if its body cannot.
     pub(super) fn with_response(
         mut self,
-        ErrorResponse { headers, mut fields, body, is_harmless }: ErrorResponse<'_>,
+        ErrorResponse { headers, mut fields, body, is_write, is_harmless }: ErrorResponse<'_>,
     ) -> Result<Refusal, Refusal> {
         if let Err(cause) = &body {
             self.text = format!("{}; its body {cause} and is omitted", self.text);
             fields.retain(|field| !field.name.as_str().starts_with("content-"));
         }
         let retry_after = headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-        let no_effect = is_harmless && self.status.0 < 500;
-        let refusal = self.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
-        Ok(Refusal { retry_after, no_effect, ..refusal })
+        let end = CallEnd::ServiceError { status: self.status, retry_after, is_harmless };
+        let Refusal { detail, remedy, service_response, .. } =
+            self.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
+        Ok(Refusal { remedy, service_response, ..end.refusal(detail, is_write) })
     }
 
     /// Returns the rejection that carries the service's fields and body.

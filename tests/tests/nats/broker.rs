@@ -26,7 +26,7 @@ const ROUTES: &str = "
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_gets_a_response_when_the_server_dies() {
-    // [NAT-5] [NAT-18] [JRN-2]
+    // [NAT-5] [NAT-27] [JRN-2]
     let mut scene = Scene::new("", ROUTES).await;
     let client = scene.client().await;
     listen(&client, "there", async |client, request| {

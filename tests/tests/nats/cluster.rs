@@ -65,11 +65,11 @@ impl Cluster {
         until("the service replies", async || client.request("svc", "".into()).await.is_ok()).await;
     }
 
-    /// Returns the number of connections that the route has to this server.
-    fn route_connections(&self, at: usize) -> usize {
+    /// Returns the number of connections that the node has to this server.
+    fn node_connections(&self, at: usize) -> usize {
         let page = self.page(at, "/connz");
         let connections = page["connections"].as_array().unwrap();
-        connections.iter().filter(|it| it["name"] == "cmtpd svc").count()
+        connections.iter().filter(|it| it["name"] == "cmtpd").count()
     }
 
     fn page(&self, at: usize, path: &str) -> Value {
@@ -154,7 +154,7 @@ async fn rolling_restart_fails_no_write_and_repeats_none() {
             // A server without clients would exit at once, and its monitoring port with it.
             let _client = async_nats::connect(&cluster.servers[at].url).await.unwrap();
             cluster.servers[at].signal("USR2");
-            until("the node leaves", async || cluster.route_connections(at) == 0).await;
+            until("the node leaves", async || cluster.node_connections(at) == 0).await;
             cluster.servers[at].kill();
             block_in_place(|| cluster.servers[at].restart());
             cluster.formed().await;
@@ -183,11 +183,11 @@ async fn write_outlives_its_server() {
             service.received("hold 2").await;
             if has_notice {
                 cluster.servers[0].signal("USR2");
-                until("the node connects", async || cluster.route_connections(1) == 1).await;
-                assert_eq!(cluster.route_connections(0), 1);
+                until("the node connects", async || cluster.node_connections(1) == 1).await;
+                assert_eq!(cluster.node_connections(0), 1);
             }
             cluster.servers[0].kill();
-            until("the node connects", async || cluster.route_connections(1) == 1).await;
+            until("the node connects", async || cluster.node_connections(1) == 1).await;
             site.until("0xS:brief", Status::OK).await;
             service.reply(request).await;
         };
@@ -235,7 +235,7 @@ async fn discovered_servers_outlive_an_outage() {
         block_in_place(|| cluster.servers[1].restart());
         until("nothing is wrong", async || site.page("/healthz") == "ok\n").await;
         is_connected(&site).await;
-        // The connection of a new route knows the server too.
+        // A reload does not lose the server.
         site.reload("nats:svc", "nats:other");
         until("the new route is connected", async || {
             let answer = site.call("0xS:svc", "x").await;
@@ -258,6 +258,6 @@ async fn new_url_lets_writes_finish_and_forgets_discovered_servers() {
         assert_eq!(outcome(&site.until("0xSW:svc", Status::UNAVAILABLE).await), "no effect");
         service.reply(request).await;
     });
-    until("the node leaves", async || cluster.route_connections(0) == 0).await;
-    assert_eq!(cluster.route_connections(1), 0);
+    until("the node leaves", async || cluster.node_connections(0) == 0).await;
+    assert_eq!(cluster.node_connections(1), 0);
 }

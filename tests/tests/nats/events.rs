@@ -9,6 +9,8 @@ use super::site::{Site, outcome, plain};
 type Row = (&'static str, Act, Status, &'static str, &'static str);
 
 const UNSENT: (Status, &str) = (Status::UNAVAILABLE, "no effect");
+const LOST: (Status, &str) = (Status::BAD_SERVICE_ANSWER, "unknown");
+const BROKE: &str = "a NATS connection broke during requests on svc";
 const LATE: (Status, &str) = (Status::DEADLINE_EXCEEDED, "unknown");
 
 fn row(
@@ -68,10 +70,10 @@ fn rows() -> Vec<Row> {
         row(
             "payload too large",
             End(b"-ERR 'Maximum Payload Violation'\r\n"),
-            LATE,
+            LOST,
             "Maximum Payload Violation",
         ),
-        row("stale", End(b"-ERR 'Stale Connection'\r\n"), LATE, "Stale Connection"),
+        row("stale", End(b"-ERR 'Stale Connection'\r\n"), LOST, "Stale Connection"),
         row(
             "expired",
             End(b"-ERR 'User Authentication Expired'\r\n"),
@@ -87,40 +89,20 @@ fn rows() -> Vec<Row> {
         row(
             "misunderstood",
             End(b"-ERR 'Unknown Protocol Operation'\r\n"),
-            LATE,
+            LOST,
             "Unknown Protocol Operation",
         ),
-        row("gone", End(b""), LATE, "the NATS connection for svc was lost"),
-        row(
-            "no NATS",
-            Say(b"HTTP/1.1 400 Bad Request\r\n"),
-            LATE,
-            "the NATS connection for svc was lost",
-        ),
+        row("gone", End(b""), LOST, BROKE),
+        row("no NATS", Say(b"HTTP/1.1 400 Bad Request\r\n"), LOST, BROKE),
         row(
             "carriage return in a header",
             Headers(b"X-Note: a\rb"),
             (Status::OK, "done"),
             "connected to NATS",
         ),
-        row(
-            "header in Latin-1",
-            Headers(b"X-Name: caf\xe9"),
-            LATE,
-            "the NATS connection for svc was lost",
-        ),
-        row(
-            "header with a blank in its name",
-            Headers(b"X Name: a"),
-            LATE,
-            "the NATS connection for svc was lost",
-        ),
-        row(
-            "header without a colon",
-            Headers(b"X-Name"),
-            LATE,
-            "the NATS connection for svc was lost",
-        ),
+        row("header in Latin-1", Headers(b"X-Name: caf\xe9"), LOST, BROKE),
+        row("header with a blank in its name", Headers(b"X Name: a"), LOST, BROKE),
+        row("header without a colon", Headers(b"X-Name"), LOST, BROKE),
         row(
             "header with a zero byte",
             Headers(b"X-Name: a\0b"),
@@ -159,11 +141,6 @@ async fn each_server_event_and_error_is_reported() {
         let site = Site::new(&fake.url, &config).await;
         if matches!(act, Act::Unheard(_)) {
             site.logged(log).await;
-            // That line may be about the main connection. A read ends only once the route's
-            // connection was denied too.
-            if status == UNSENT.0 {
-                assert_eq!(site.call("0xS:svc", "x").await.status(), status, "{name}");
-            }
         }
         let answer = site.call("0xSW:svc", "x").await;
         let detail = answer.detail().unwrap_or_default();

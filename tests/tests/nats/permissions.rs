@@ -8,6 +8,7 @@ use cmtp_tests::{NatsServer, until};
 use tempfile::TempDir;
 
 use super::scene::{listen, route};
+use super::scripted::Scripted;
 use super::site::{Site, outcome, plain};
 
 /// A server whose configuration can be changed.
@@ -74,7 +75,6 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));
     site.healthy("subscribe to _INBOX.> (permissions violation)").await;
-    // The route's connection may come back later, and sends requests until it is denied too.
     until("the route has no inbox", async || {
         site.call("0xS:svc", "x").await.detail().is_some_and(|detail| detail.contains("inbox"))
     })
@@ -112,13 +112,25 @@ async fn url_sets_a_custom_inbox() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_needs_only_one_server_connection() {
+    // [NAT-41]
     let server = Server::new("max_connections: 2\n");
-    let service = async_nats::connect(&server.nats.url).await.unwrap();
-    echo(&service, "svc").await;
-    let site = Site::new(&server.nats.url, &plain("svc")).await;
-    // The route uses the main connection only once its own was rejected.
-    site.logged("NATS connection limit reached").await;
-    assert_eq!(site.call("0xSW:svc", "x").await.body().unwrap(), "x");
+    let routes = String::from_iter((0..20).map(|number| plain(&format!("svc{number}"))));
+    let site = Site::new(&server.nats.url, &routes).await;
+    assert!(site.page("/metrics").contains("cmtpd_bus_connections 1\n"));
+    let _service = Scripted::start(&server.nats.url, &["*"]);
+    for number in 0..20 {
+        assert_eq!(site.call(&format!("0xSW:svc{number}"), "done x").await.status(), Status::OK);
+    }
+    // A route that cannot get a connection of its own returns to the main one.
+    until("the route is isolated", async || {
+        site.call("0xSW:svc0", "malformed x").await;
+        site.call("0xSW:svc0", "done x").await;
+        site.page("/healthz").contains("NATS connection limit reached")
+    })
+    .await;
+    site.until_replied("0xSW:svc0", "done x").await;
+    until("one is left", async || site.page("/metrics").contains("cmtpd_bus_connections 1\n"))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

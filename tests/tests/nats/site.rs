@@ -67,6 +67,11 @@ impl Site {
         answer
     }
 
+    /// Calls with `body` until a service replies.
+    pub(crate) async fn until_replied(&self, target: &str, body: &str) {
+        until(body, async || self.call(target, body).await.is_success()).await;
+    }
+
     pub(crate) fn log(&self) -> String {
         self.node.log()
     }

@@ -1,11 +1,10 @@
-//! JetStream streams that capture requests to services.
+//! JetStream streams that capture requests to services. `endings` has the forms of their replies.
 
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
-use cmtp_tests::{NatsServer, round_trip};
-use futures::StreamExt;
+use cmtp_tests::NatsServer;
 
-use super::scene::listen;
+use super::scene::{listen, plain_route};
 use super::site::{Site, outcome, plain};
 
 fn recording(subject: &str, no_ack: bool) -> Config {
@@ -15,6 +14,7 @@ fn recording(subject: &str, no_ack: bool) -> Config {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_ack_is_not_mistaken_for_a_service_reply() {
+    // [NAT-39]
     let store = tempfile::tempdir().unwrap();
     let server = NatsServer::start_with(&["-js", "-sd", store.path().to_str().unwrap()]);
     let client = async_nats::connect(&server.url).await.unwrap();
@@ -22,23 +22,15 @@ async fn stream_ack_is_not_mistaken_for_a_service_reply() {
     for config in [recording("known", false), recording("quiet", true)] {
         context.create_stream(config).await.unwrap();
     }
-    let mut lookups = client.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
-    round_trip(&client).await;
-    let routes = ["known", "quiet", "later"].map(plain).concat();
-    let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 10000\nto =")).await;
-    // The node looks up streams when it connects, and detects a later stream by its first ack.
-    site.healthy("KNOWN records known").await;
-    // Each route does its own lookup. The lookup for `later` must precede that stream's creation.
-    while !String::from_utf8_lossy(&lookups.next().await.unwrap().payload).contains("later") {}
-    context.stream_by_subject("later").await.unwrap_err();
+    let brief = plain_route("brief", "known", "timeout-ms = 3000");
+    let site =
+        Site::new(&server.url, &(["known", "quiet", "later"].map(plain).concat() + &brief)).await;
     context.create_stream(recording("later", false)).await.unwrap();
-    let answer = site.call("0xSW:later", "x").await;
-    assert_eq!((answer.status(), outcome(&answer)), (Status::BAD_SERVICE_ANSWER, "unknown"));
-    let detail = answer.detail().unwrap();
-    assert!(detail.contains("LATER") && detail.contains("no_ack"), "{detail}");
     // The stream recorded the request, but no service executed it.
-    let answer = site.call("0xSW:known", "x").await;
+    let answer = site.call("0xSW:brief", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
+    assert!(answer.detail().unwrap().contains("stream KNOWN"), "{answer:?}");
+    site.healthy("KNOWN seems to acknowledge requests on known: set no_ack").await;
     for subject in ["known", "quiet", "later"] {
         listen(&client, subject, async |client, request| {
             client.publish(request.reply.unwrap(), request.payload).await.unwrap();
@@ -51,5 +43,5 @@ async fn stream_ack_is_not_mistaken_for_a_service_reply() {
         }
     }
     assert!(!site.log().contains("QUIET"), "{}", site.log());
-    site.logged("LATER records later and acknowledges each request").await;
+    assert!(site.page("/metrics").contains("cmtpd_bus_double_replies_total 0\n"));
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::Client;
 use async_nats::connection::State;
 use async_nats::jetstream::context::{CreateStreamError, GetStreamError, PublishError};
 use async_nats::jetstream::message::{PublishMessage, StreamMessage};
@@ -66,8 +65,8 @@ impl AuditStream {
         let name = node.multibase();
         Self {
             follower,
-            bus: Arc::clone(&bus.client),
-            link: bus.client.changed(),
+            bus: Arc::clone(bus.main()),
+            link: bus.main().changed(),
             name: format!("{}{name}", binding::AUDIT_STREAM_PREFIX),
             subject: format!("{}{name}", binding::AUDIT_SUBJECT_PREFIX),
             log_origin: log_origin(node, log),
@@ -120,7 +119,7 @@ impl AuditStream {
         if client.connection_state() != State::Connected {
             return Halt::Link;
         }
-        let context = jetstream::new(Client::clone(&client));
+        let context = jetstream::new(client);
         let mut end = match self.find_end(&context).await {
             Ok(end) => end,
             Err(halt) => return halt,

@@ -7,7 +7,7 @@ use cmtp_codec::http::HeadersTooLarge;
 use h2::Reason;
 use hyper::StatusCode;
 
-use crate::refusal::{Refusal, deadline_exceeded, headers_too_large};
+use crate::refusal::{CallEnd, Refusal, deadline_exceeded, headers_too_large};
 use crate::upstream::http::tls;
 
 /// The reason that there is no response to forward.
@@ -73,17 +73,20 @@ impl HttpFailure {
 
     /// Returns the error that is sent to the caller, who may retry a read that reached the service.
     pub(super) fn refusal(self, is_read: bool) -> Refusal {
-        let wait = |detail: &str| Refusal::unavailable(detail).after(RETRY_AFTER);
-        let unusable = |detail| Refusal::bad_response(detail);
+        let end = |end: CallEnd, cause: &str| end.refusal(cause, !is_read);
+        let unusable = |cause: &str| end(CallEnd::Unusable, cause);
         match self {
-            Self::Full => wait("too many requests are waiting for this service").without_effect(),
-            Self::Unreachable => wait("the service can't be reached").without_effect(),
-            Self::Tls(cause) => {
-                wait(&format!("TLS to the service failed: {cause}")).without_effect()
+            Self::Full => {
+                end(CallEnd::Undelivered, "too many requests are waiting for this service")
             }
-            Self::Lost if is_read => wait(LOST),
-            Self::Truncated if is_read => wait(TRUNCATED),
-            Self::Lost => unusable(LOST),
+            Self::Unreachable => end(CallEnd::Undelivered, "the service can't be reached"),
+            Self::Tls(cause) => {
+                end(CallEnd::Undelivered, &format!("TLS to the service failed: {cause}"))
+            }
+            Self::Lost => {
+                end(CallEnd::Lost, "the service closed the connection before it responded")
+            }
+            Self::Truncated => end(CallEnd::Lost, "the service's response was truncated"),
             Self::HeadersTooLarge => headers_too_large(),
             Self::TimedOut => deadline_exceeded(),
             Self::NotHttp => unusable(
@@ -92,7 +95,6 @@ impl HttpFailure {
             Self::NotHttp2 => unusable(
                 "gRPC needs HTTP/2, as does a route with http2, but the service's response is not HTTP/2",
             ),
-            Self::Truncated => unusable(TRUNCATED),
             Self::TooLarge => unusable("the service's response exceeds this node's size limit"),
             Self::ForeignRedirect => unusable(
                 "the service redirected outside its route, and the node does not follow redirects",
@@ -100,7 +102,7 @@ impl HttpFailure {
             Self::TransferCoding => {
                 unusable("the response has a transfer coding other than chunked")
             }
-            Self::EarlySuccess(status) => Refusal::bad_response(format!(
+            Self::EarlySuccess(status) => unusable(&format!(
                 "the service responded with {} and stopped reading before the end of the upload; it must read the whole body first",
                 status.as_u16()
             )),
@@ -132,8 +134,3 @@ impl From<hyper::Error> for HttpFailure {
         }
     }
 }
-
-const LOST: &str = "the service closed the connection before it responded";
-const TRUNCATED: &str = "the service's response was truncated";
-/// Retry delay in seconds: about the time that a service takes to restart.
-const RETRY_AFTER: u64 = 1;

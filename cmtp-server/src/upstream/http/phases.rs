@@ -36,7 +36,8 @@ impl Work for HttpRequest<'_> {
     where
         Self: 'a,
     {
-        let Context { call, budget, input, span, tasks, .. } = context;
+        let Context { call, budget, input, span, tasks, is_callers_deadline, .. } = context;
+        self.is_callers_deadline = is_callers_deadline;
         Box::pin(async move {
             if self.kind.is_websocket() {
                 self.line.method = Method::GET;
@@ -170,7 +171,7 @@ impl HttpRequest<'_> {
             is_of_door: self.is_of_door,
             is_duplex: self.duplex.is_some(),
             deadline: Instant::now() + call.time_left,
-            is_callers_deadline: call.time_left < self.service.timeout,
+            is_callers_deadline: self.is_callers_deadline,
             affinity: self.affinity.as_deref(),
             owner: self.owner.unwrap_or_default(),
         }

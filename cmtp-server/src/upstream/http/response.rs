@@ -233,8 +233,14 @@ impl ResponseReader {
         };
         // [HTP-27] A call may be cancelled at any point.
         let is_cancelled = request.is_grpc && error.status.0 == 499;
-        let is_harmless = request.is_write && !is_cancelled && self.refusals_have_no_effect;
-        error.with_response(ErrorResponse { headers: &head.headers, fields, body, is_harmless })
+        let is_harmless = !is_cancelled && self.refusals_have_no_effect;
+        error.with_response(ErrorResponse {
+            headers: &head.headers,
+            fields,
+            body,
+            is_write: request.is_write,
+            is_harmless,
+        })
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct NatsEndpoint {
     pub(super) is_tls: Arc<AtomicBool>,
     /// Whether any route has a layered service, which needs to request keys.
     pub(super) is_layered: Arc<AtomicBool>,
+    /// Locked during an attempt to connect, because a server may check logins one at a time.
+    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
     /// The servers of the latest announcement under the current URL.
     discovered: Arc<Mutex<Vec<BusServer>>>,
 }
@@ -27,6 +29,7 @@ impl NatsEndpoint {
             url: Arc::new(watch::Sender::new(url)),
             is_tls: Arc::default(),
             is_layered: Arc::default(),
+            turn: Arc::default(),
             discovered: Arc::default(),
         }
     }

@@ -13,18 +13,22 @@ use cmtp_spec::{BusAuth, BusKind, FieldIndex, SECOND, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quick_cache::sync::Cache;
+use tokio::time::Instant;
 
 use crate::clock;
 use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
-use crate::refusal::Refusal;
+use crate::refusal::{CallEnd, Refusal};
 use crate::service::{Call, Dispatched, Reply, Service};
+use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::keys::RouteKeys;
-use crate::upstream::nats::{Bus, ERROR_CODE, RequestFailure};
+use crate::upstream::nats::link::Outgoing;
+use crate::upstream::nats::requester::Requester;
+use crate::upstream::nats::{Bus, ERROR_CODE};
 
 /// The handler of a route to a layered service.
 pub(crate) struct Layered {
-    bus: Bus,
+    requester: Requester,
     keys: Arc<RouteKeys>,
     scheme: BusAuth,
     cancel_subject: Subject,
@@ -34,11 +38,11 @@ pub(crate) struct Layered {
 }
 
 impl Layered {
-    pub(crate) fn new(bus: Bus, route: &RouteConfig, body_max: u64, node: &Arc<NodeKeys>) -> Self {
+    pub(crate) fn new(bus: &Bus, route: &RouteConfig, body_max: u64, node: &Arc<NodeKeys>) -> Self {
         let keys = bus.keys.of_route(route, node);
         let cancel_subject = bus.keys.cancel_subject().into();
         Self {
-            bus,
+            requester: Requester::new(bus, route),
             keys,
             scheme: route.bus_auth,
             cancel_subject,
@@ -55,12 +59,15 @@ impl Layered {
         let is_write = call.target.is_write();
         let envelope = self.envelope(BusKind::REQUEST, chain.head(), frames.clone());
         let guard = CancelGuard { layered: self, head: chain.head(), is_disarmed: false };
-        let response = self
-            .bus
-            .request(call.subject, HeaderMap::new(), envelope.to_bytes(), call.target.is_write())
-            .await;
-        guard.disarm();
-        let message = response.map_err(|failure| self.failure_refusal(failure, is_write))?;
+        let payload = envelope.to_bytes();
+        let request =
+            Outgoing { subject: call.subject, headers: HeaderMap::new(), payload, is_write };
+        // [NAT-13] The service would reject a second copy of a read, so only the caller can repeat it.
+        let response = self.requester.request(request, Instant::now() + call.time_left).await;
+        if !matches!(response, Err(RequestFailure::NoReply { .. })) {
+            guard.disarm();
+        }
+        let message = response.map_err(|failure| self.failure_refusal(&failure, call))?;
         if let Some(code) = message.headers.as_ref().and_then(|headers| headers.get(ERROR_CODE)) {
             let code = code.as_str().parse().unwrap_or_default();
             return Err(self.reject(&InvalidResponse::Error(code)));
@@ -73,15 +80,16 @@ impl Layered {
     ///
     /// [NAT-18] "No responders" does not prove that a write had no effect. Anyone who can read the
     /// NATS traffic can forge it while a service performs the write.
-    fn failure_refusal(&self, failure: RequestFailure, is_write: bool) -> Refusal {
+    fn failure_refusal(&self, failure: &RequestFailure, call: &Call<'_>) -> Refusal {
+        let is_write = call.target.is_write();
         // Without authentication, NATS is trusted as much as the service.
         let is_trusted = self.scheme == BusAuth::NONE;
         match failure {
             RequestFailure::NoResponders if is_write && !is_trusted => {
                 let detail = "NATS reports that no service is listening for this target; the report is not authenticated";
-                Refusal::unavailable(detail)
+                CallEnd::ReportedUndelivered.refusal(detail, is_write)
             }
-            other => other.refusal(is_write),
+            other => other.refusal(call.subject, is_write),
         }
     }
 
@@ -129,14 +137,14 @@ impl Layered {
 
     fn response_key(&self, actor: PublicKey, instance: KeyId) -> Arc<MacKey> {
         self.response_keys.get(&(actor, instance)).unwrap_or_else(|| {
-            let key = Arc::new(self.bus.keys.response_key(&actor, instance));
+            let key = Arc::new(self.requester.bus.keys.response_key(&actor, instance));
             self.response_keys.insert((actor, instance), Arc::clone(&key));
             key
         })
     }
 
     fn reject(&self, invalid: &InvalidResponse) -> Refusal {
-        self.bus.metrics.rejected.inc();
+        self.requester.bus.links.metrics.rejected.inc();
         // Any NATS client can cause this, so it is counted, and logged only at debug level.
         tracing::debug!(bad = %invalid, key_id = %self.keys.id, "rejected a response from NATS");
         Refusal::bad_response(invalid.to_string())
@@ -210,10 +218,10 @@ impl Drop for CancelGuard<'_> {
         if self.is_disarmed {
             return;
         }
-        let Layered { bus, cancel_subject, .. } = self.layered;
+        let Layered { requester, cancel_subject, .. } = self.layered;
         let payload = Bytes::copy_from_slice(&self.head.0);
         let cancel = self.layered.envelope(BusKind::CANCEL, self.head, payload);
-        let publishing = bus.client.publish(cancel_subject.clone(), cancel.to_bytes());
+        let publishing = requester.bus.main().publish(cancel_subject.clone(), cancel.to_bytes());
         // Best effort: if this can't be published immediately, the service still has the deadline.
         let _published = tokio::task::unconstrained(publishing).now_or_never();
     }

@@ -2,6 +2,7 @@
 
 mod api;
 mod caller;
+mod error;
 mod headers;
 mod responders;
 
@@ -11,13 +12,13 @@ use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::Headers;
-use cmtp_spec::{BusAuth, Status, binding};
-use cmtp_view::StatusText;
+use cmtp_spec::{BusAuth, Status};
 use hyper::header::HeaderMap;
+use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
 use crate::config::{ApiSettings, Destination, RouteConfig, api_of};
-use crate::refusal::{Refusal, headers_too_large, shortened};
+use crate::refusal::{Refusal, headers_too_large};
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
 use crate::service::plan::{
@@ -29,16 +30,19 @@ use crate::telemetry::ClientSpan;
 use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
 use crate::upstream::fields::bad;
-use crate::upstream::headers::is_own;
+use crate::upstream::nats::Bus;
+use crate::upstream::nats::failure::RequestFailure;
+use crate::upstream::nats::link::Outgoing;
 use crate::upstream::nats::plain::api::NatsApi;
+use crate::upstream::nats::plain::error::ReplyError;
 use crate::upstream::nats::plain::headers::NatsHeaders;
-use crate::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
-use crate::upstream::service_error::{ErrorResponse, ServiceError};
+use crate::upstream::nats::requester::Requester;
+use crate::upstream::service_error::ErrorResponse;
 use crate::upstream::trace::name_span;
 
 /// The handler of a route to a plain service.
 pub(crate) struct Plain {
-    bus: Bus,
+    requester: Requester,
     /// The subject that a target route names, or the prefix of an API's subjects.
     subject: Option<String>,
     /// Set for an API route.
@@ -64,13 +68,13 @@ struct NatsRequest<'a> {
 
 impl Plain {
     pub(crate) fn new(
-        bus: Bus,
+        bus: &Bus,
         route: &RouteConfig,
         body_max: u64,
         skipped: &SkippedValues,
     ) -> Self {
         Self {
-            bus,
+            requester: Requester::new(bus, route),
             subject: route.subject().map(str::to_owned),
             api: api_of(route)
                 .zip(route.subject())
@@ -163,9 +167,34 @@ impl Work for NatsRequest<'_> {
 impl NatsRequest<'_> {
     /// Publishes the request, and waits for its reply.
     async fn publish(&self, call: &Call<'_>) -> Result<Message, Refusal> {
+        let Self { service, subject, .. } = self;
+        let is_write = call.target.is_write();
+        let deadline = Instant::now() + call.time_left;
+        let mut result = service.requester.request(self.outgoing(call)?, deadline).await;
+        // [NAT-27] A read is sent once more. If NATS is down, the loss remains the cause.
+        if !is_write && matches!(result, Err(RequestFailure::ConnectionLost)) {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let request = self.outgoing(&Call { time_left, ..*call })?;
+            match Box::pin(service.requester.request(request, deadline)).await {
+                Err(RequestFailure::Down | RequestFailure::Stalled) => {}
+                second => result = second,
+            }
+        }
+        match (&service.api, &result) {
+            (Some(nats), Ok(_)) => nats.responders.lock().found(subject),
+            (Some(nats), Err(RequestFailure::NoResponders)) => {
+                nats.responders.lock().missed(subject)
+            }
+            _ => {}
+        }
+        result.map_err(|failure| failure.refusal(subject, is_write))
+    }
+
+    /// Returns the request with the headers that name the caller.
+    fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
         let Self { service, subject, payload, .. } = self;
         let mut headers = service.headers.to_nats(&self.headers)?;
-        let signer = service.bus.keys.signer();
+        let signer = service.requester.bus.keys.signer();
         // [NAT-23] [NAT-24]
         CallerHeaders::new(signer.keys.public(), call).insert_into(
             &mut headers,
@@ -174,22 +203,11 @@ impl NatsRequest<'_> {
             self.door_user.as_deref(),
             service.signs.then_some(signer.as_ref()),
         );
-        let result =
-            service.bus.request(subject, headers, payload.clone(), call.target.is_write()).await;
-        let has_no_responders = matches!(result, Err(RequestFailure::NoResponders));
-        match &service.api {
-            Some(nats) if result.is_ok() => nats.responders.lock().found(subject),
-            Some(nats) if has_no_responders => nats.responders.lock().missed(subject),
-            _ => {}
-        }
-        result.map_err(|failure| {
-            let mut refusal = failure.refusal(call.target.is_write());
-            if has_no_responders {
-                // Name the subject, since a wrong one looks like a service that is down. The
-                // dispatch layer reveals it anyway.
-                refusal.detail += &format!("; its subject is {subject}");
-            }
-            refusal
+        Ok(Outgoing {
+            subject,
+            headers,
+            payload: payload.clone(),
+            is_write: call.target.is_write(),
         })
     }
 
@@ -201,14 +219,11 @@ impl NatsRequest<'_> {
         extras: &mut Extras,
     ) -> Result<Reply, Refusal> {
         let service = self.service;
+        let error = ReplyError::of(&message);
         let received = message.headers.unwrap_or_default();
-        // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
-        let code = received.get(ERROR_CODE).map(|it| it.as_str());
-        let text = received.get(ERROR_TEXT).map(|it| it.as_str()).unwrap_or_default();
-        let code = code.or((service.api.is_some() && !text.is_empty()).then_some(""));
         let fits = message.payload.len() as u64 <= service.body_max;
         // [NAT-5] A reply above the node's body limit is 502.
-        if !fits && code.is_none() {
+        if !fits && error.is_none() {
             return Err(Refusal::bad_response(
                 "the service's response exceeds this node's size limit",
             ));
@@ -217,7 +232,7 @@ impl NatsRequest<'_> {
         let passed = service.headers.reply(&headers, call.origin);
         let mut passed = passed.map_err(|_header| headers_too_large())?;
         if let Some(NatsApi { api, .. }) = &service.api {
-            if code.is_none() {
+            if error.is_none() {
                 api.add_values(Status::OK, &headers, Some(&message.payload), &mut passed);
             }
             passed.fields.extend(api.named_user(&headers, self.is_of_listener));
@@ -226,41 +241,26 @@ impl NatsRequest<'_> {
         fields.extend(self.replaced.clone());
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
         extras.secrets = secrets;
-        let Some(code) = code else {
+        let Some(error) = error else {
             return Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) }
                 .checked();
         };
-        let error = self.record_error(code, text, &mut fields);
+        let is_write = call.target.is_write();
+        // [NAT-4] The server sets status lines too, so the operator's guarantee does not cover them.
+        let is_harmless = service.refusals_have_no_effect && !error.has_status_line;
+        let error = error.record(service.api.is_some(), &mut fields);
         let body = if fits {
             Ok(message.payload)
         } else {
             Err(format!("exceeds {} bytes", service.body_max))
         };
-        let is_harmless = call.target.is_write() && service.refusals_have_no_effect;
-        Err(error.with_response(ErrorResponse { headers: &headers, fields, body, is_harmless })?)
-    }
-
-    /// [NAT-4] Adds the code and the text of a micro error to `fields`, and returns its status.
-    fn record_error(&self, code: &str, text: &str, fields: &mut Vec<Field>) -> ServiceError {
-        let names = [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT];
-        // A target route may list one of CMTP's own fields, which the node sets in a rejection.
-        fields.retain(|field| !names.iter().any(|name| field.name.is(name)) && !is_own(field));
-        let code_field = Field::new(binding::SERVICE_ERROR_CODE, shortened(code)).ok();
-        let text_field = Field::new(binding::SERVICE_ERROR_TEXT, shortened(text)).ok();
-        let stated = code.parse().ok().filter(|status| (400..600).contains(status)).map(Status);
-        // Not 502, after which many HTTP clients repeat a write.
-        let status = stated.unwrap_or(Status::INTERNAL_ERROR);
-        if self.service.api.is_none() {
-            fields.extend(text_field);
-            return ServiceError { status, text: text.to_owned(), public_code: code_field };
-        }
-        // `detail` is public, so an API could not withhold a request that the text quotes.
-        fields.extend(code_field.into_iter().chain(text_field));
-        let text = match stated {
-            Some(status) => StatusText::http(status).to_string(),
-            None => "with an error whose code is not from 400 to 599".to_owned(),
-        };
-        ServiceError::new(status, text)
+        Err(error.with_response(ErrorResponse {
+            headers: &headers,
+            fields,
+            body,
+            is_write,
+            is_harmless,
+        })?)
     }
 }
 

@@ -1,14 +1,17 @@
 //! Matching of replies to pending requests.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use async_nats::{Message, Subject};
+use async_nats::{Message, StatusCode, Subject};
 use cmtp_spec::limits;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::upstream::nats::BusMetrics;
+use crate::upstream::nats::acknowledgement::Acknowledgement;
+use crate::upstream::nats::failure::RequestFailure;
+use crate::upstream::nats::isolation::Subjects;
 
 /// The table of pending replies, with one slot per request.
 ///
@@ -17,7 +20,7 @@ use crate::upstream::nats::BusMetrics;
 /// are never delivered.
 #[derive(Debug)]
 pub(super) struct Replies {
-    /// Prefix of the reply subjects, including the trailing dot.
+    /// Prefix of all inboxes, including the trailing dot.
     prefix: String,
     slots: Mutex<Slots>,
     metrics: BusMetrics,
@@ -28,45 +31,69 @@ struct Slots {
     all: Box<[Slot]>,
     /// Free slots, least recently used first.
     free: VecDeque<u32>,
-    /// Number of requests started so far.
-    started: u64,
-    /// JetStream streams that capture requests and send acknowledgements to the reply subject.
-    streams: BTreeSet<String>,
+    /// Number of inboxes that were abandoned.
+    abandoned: u64,
+    /// Prefix of the reply subjects, including the trailing dot.
+    inbox: String,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Slot {
     generation: u32,
     state: SlotState,
-    /// The request, until it gets a reply or is denied. An abandoned one can still be denied.
+    /// The request, until it gets a reply or is denied. It stays after its caller has left.
     unanswered: Option<Published>,
+    /// Whether a denial of the server is counted against this request.
+    has_denial: bool,
+    /// Whether a stream may have acknowledged the request, which then had a subscriber.
+    has_acknowledgement: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum SlotState {
-    Pending(oneshot::Sender<Result<Message, Forbidden>>),
+    Pending(oneshot::Sender<Delivery>),
     /// The reply arrived on this connection.
     Replied(ConnectionId),
-    /// The request was dropped before a reply arrived.
+    /// The request ended before a reply arrived.
+    #[default]
     Abandoned,
 }
 
-/// The facts by which a server's error is matched to a request.
+/// The facts by which a server's error or a lost connection is matched to a request.
 #[derive(Debug)]
-struct Published {
-    subject: Subject,
-    /// Sequence number; later requests have higher ones.
-    number: u64,
-    connection: ConnectionId,
+pub(super) struct Published {
+    pub(super) subject: Subject,
+    pub(super) route: Arc<Subjects>,
+    pub(super) connection: ConnectionId,
+    pub(super) is_write: bool,
 }
 
 /// The number of a connection among those of its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ConnectionId(pub(super) u64);
 
-/// The server denied permission to publish, so the request reached no service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Forbidden;
+/// A message on the reply subject of a request.
+#[derive(Debug)]
+pub(super) enum Received {
+    Reply(Message),
+    /// A message that a stream may have sent, so that the service's reply may still follow.
+    Acknowledgement(Message, Box<Acknowledgement>),
+}
+
+#[derive(Debug)]
+struct Delivery {
+    result: Result<Received, RequestFailure>,
+    /// Set after an acknowledgement.
+    next: Option<oneshot::Receiver<Self>>,
+}
+
+/// A handle to a pending reply. Dropping it frees the slot.
+#[derive(Debug)]
+pub(super) struct PendingReply {
+    replies: Arc<Replies>,
+    token: ReplyToken,
+    receiver: oneshot::Receiver<Delivery>,
+}
 
 /// A slot and its generation, encoded as the last token of the reply subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,16 +103,15 @@ struct ReplyToken {
 }
 
 impl Replies {
-    /// Creates an empty table. `prefix` names the inbox, which no other client may use.
+    /// Creates an empty table. No other client may use the subjects below `prefix`.
     pub(super) fn new(prefix: &str, metrics: BusMetrics) -> Self {
-        let slot = |_| Slot { generation: 0, state: SlotState::Abandoned, unanswered: None };
         Self {
             prefix: format!("{prefix}."),
             slots: Mutex::new(Slots {
-                all: (0..SLOTS).map(slot).collect(),
+                all: (0..SLOTS).map(|_| Slot::default()).collect(),
                 free: (0..SLOTS).collect(),
-                started: 0,
-                streams: BTreeSet::new(),
+                abandoned: 0,
+                inbox: format!("{prefix}."),
             }),
             metrics,
         }
@@ -93,46 +119,42 @@ impl Replies {
 
     /// Returns the wildcard subject to subscribe to.
     pub(super) fn subject(&self) -> String {
-        format!("{}*", self.prefix)
+        format!("{}*", self.slots.lock().inbox)
     }
 
-    /// Returns whether `subject` belongs to this inbox.
+    /// Returns whether `subject` belongs to an inbox of this table.
     pub(super) fn is_inbox(&self, subject: &str) -> bool {
         subject.starts_with(&self.prefix)
     }
 
-    /// Reserves a slot for a request on `subject`. Returns `None` if `in-flight-max` replies are
-    /// pending.
+    /// Reserves a slot, and returns it with its reply subject. Returns `None` if `in-flight-max`
+    /// replies are pending.
     pub(super) fn register(
         self: &Arc<Self>,
-        subject: &str,
-        connection: ConnectionId,
-    ) -> Option<PendingReply> {
-        let (sender, reply) = oneshot::channel();
+        request: Published,
+    ) -> Option<(PendingReply, Subject)> {
+        let (sender, receiver) = oneshot::channel();
         let mut slots = self.slots.lock();
         let slot = slots.free.pop_front()?;
-        slots.started += 1;
-        let request = Published { subject: subject.into(), number: slots.started, connection };
         let free = slots.all.get_mut(slot as usize)?;
-        free.generation = free.generation.wrapping_add(1);
-        free.state = SlotState::Pending(sender);
-        free.unanswered = Some(request);
-        let token = ReplyToken { slot, generation: free.generation };
+        let token = ReplyToken { slot, generation: free.generation.wrapping_add(1) };
+        *free = Slot {
+            generation: token.generation,
+            state: SlotState::Pending(sender),
+            unanswered: Some(request),
+            ..Slot::default()
+        };
+        let subject = token.subject(&slots.inbox);
         drop(slots);
-        Some(PendingReply { replies: Arc::clone(self), token, reply })
+        Some((PendingReply { replies: Arc::clone(self), token, receiver }, subject))
     }
 
     /// [NAT-17] Delivers a reply to its request. Late and duplicate replies are counted and
     /// dropped.
     pub(super) fn deliver(&self, message: Message, connection: ConnectionId) {
-        let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(ReplyToken::parse);
+        let token = message.subject.rsplit('.').next().and_then(ReplyToken::parse);
+        let acknowledgement = Acknowledgement::parse(&message);
         let mut slots = self.slots.lock();
-        if !slots.streams.is_empty()
-            && acknowledging_stream(&message).is_some_and(|stream| slots.streams.contains(&stream))
-        {
-            self.metrics.acknowledgements.inc();
-            return;
-        }
         let slot = token.and_then(|token| {
             let slot = slots.all.get_mut(token.slot as usize)?;
             (slot.generation == token.generation).then_some(slot)
@@ -141,11 +163,20 @@ impl Replies {
             self.metrics.late.inc();
             return;
         };
+        if let Some(acknowledgement) = acknowledgement {
+            self.metrics.acknowledgements.inc();
+            return slot.acknowledge(Received::Acknowledgement(message, Box::new(acknowledgement)));
+        }
         slot.unanswered = None;
         match std::mem::replace(&mut slot.state, SlotState::Replied(connection)) {
             SlotState::Pending(sender) => {
+                let result = if is_no_responders(&message) && !slot.has_acknowledgement {
+                    Err(RequestFailure::NoResponders)
+                } else {
+                    Ok(Received::Reply(message))
+                };
                 drop(slots);
-                if sender.send(Ok(message)).is_err() {
+                if sender.send(Delivery { result, next: None }).is_err() {
                     self.metrics.late.inc();
                 }
             }
@@ -163,83 +194,127 @@ impl Replies {
         }
     }
 
-    /// Fails the request that the server denied.
+    /// Counts a denial of the server, and fails the requests that it has certainly denied.
     ///
-    /// The server's error names only the subject. It arrives promptly, so it is attributed to the
-    /// newest request on that subject and connection. An older request may have reached a service.
+    /// [NAT-38] A denial names only the subject, and permissions can change between two requests. So the
+    /// requests fail only once there are as many denials as unanswered requests.
     pub(super) fn deny(&self, subject: &str, connection: ConnectionId) {
         let mut slots = self.slots.lock();
-        let requests = slots.all.iter_mut().filter_map(|slot| match &slot.unanswered {
-            Some(request)
-                if request.subject.as_str() == subject && request.connection == connection =>
+        let is_meant =
+            |it: &Published| it.subject.as_str() == subject && it.connection == connection;
+        let candidates =
+            slots.all.iter_mut().filter(|it| it.unanswered.as_ref().is_some_and(is_meant));
+        let mut candidates = Vec::from_iter(candidates);
+        if let Some(slot) = candidates.iter_mut().find(|it| !it.has_denial) {
+            slot.has_denial = true;
+        }
+        if candidates.iter().all(|it| it.has_denial) {
+            for slot in candidates {
+                slot.unanswered = None;
+                slot.fail(RequestFailure::Forbidden);
+            }
+        }
+    }
+
+    /// Fails all pending requests, because the server has denied the inbox.
+    pub(super) fn fail_inbox(&self) {
+        for slot in &mut self.slots.lock().all {
+            slot.fail(RequestFailure::InboxLost);
+        }
+    }
+
+    /// [NAT-27] Fails the reads of a lost connection, which can be repeated. Writes keep waiting.
+    pub(super) fn fail_reads(&self, connection: ConnectionId) {
+        for slot in &mut self.slots.lock().all {
+            if slot
+                .unanswered
+                .as_ref()
+                .is_some_and(|it| it.connection == connection && !it.is_write)
             {
-                Some((request.number, slot))
+                slot.fail(RequestFailure::ConnectionLost);
             }
-            _ => None,
-        });
-        let Some((_, slot)) = requests.max_by_key(|(number, _)| *number) else { return };
-        slot.unanswered = None;
-        if let SlotState::Pending(sender) = std::mem::replace(&mut slot.state, SlotState::Abandoned)
-        {
-            // The request may already have been dropped.
-            let _gone = sender.send(Err(Forbidden));
         }
     }
 
-    /// Sets the streams whose acknowledgements are ignored.
-    pub(super) fn set_ignored_streams(&self, streams: BTreeSet<String>) {
-        self.slots.lock().streams = streams;
+    /// Returns the routes with unanswered requests, in the order of their names. A request that has
+    /// ended counts only once.
+    pub(super) fn take_suspects(&self) -> Vec<Arc<Subjects>> {
+        let mut suspects = Vec::new();
+        for slot in &mut self.slots.lock().all {
+            suspects.extend(slot.unanswered.as_ref().map(|it| Arc::clone(&it.route)));
+            if !matches!(slot.state, SlotState::Pending(_)) {
+                slot.unanswered = None;
+            }
+        }
+        suspects.sort_by(|one, other| one.name.cmp(&other.name));
+        suspects.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        suspects
     }
 
-    /// Adds a stream whose acknowledgements are ignored.
-    pub(super) fn ignore_stream(&self, stream: String) {
-        self.slots.lock().streams.insert(stream);
-    }
-
-    /// Fails all pending requests, because no reply can arrive.
-    pub(super) fn fail_all(&self) {
+    /// [NAT-41] Fails all pending requests, and changes the inbox. Further malformed replies to those
+    /// requests then cannot break the connection again.
+    pub(super) fn abandon_inbox(&self) {
         let mut slots = self.slots.lock();
+        slots.abandoned += 1;
+        slots.inbox = format!("{}{}.", self.prefix, slots.abandoned);
         for slot in &mut slots.all {
-            if matches!(slot.state, SlotState::Pending(_)) {
-                slot.state = SlotState::Abandoned;
-            }
-        }
-    }
-
-    fn release(&self, token: ReplyToken) {
-        let mut slots = self.slots.lock();
-        if let Some(slot) = slots.all.get_mut(token.slot as usize) {
-            if matches!(slot.state, SlotState::Pending(_)) {
-                slot.state = SlotState::Abandoned;
-            }
-            slots.free.push_back(token.slot);
+            slot.unanswered = None;
+            slot.fail(RequestFailure::ConnectionLost);
         }
     }
 }
 
-/// A handle to a pending reply. Dropping it frees the slot.
-#[derive(Debug)]
-pub(super) struct PendingReply {
-    replies: Arc<Replies>,
-    token: ReplyToken,
-    /// Closes without a value if no reply can arrive.
-    pub(super) reply: oneshot::Receiver<Result<Message, Forbidden>>,
+impl Slot {
+    fn acknowledge(&mut self, received: Received) {
+        self.has_acknowledgement = true;
+        if let SlotState::Pending(waiting) = &mut self.state {
+            let (sender, next) = oneshot::channel();
+            let delivery = Delivery { result: Ok(received), next: Some(next) };
+            // The request may just have been dropped.
+            let _gone = std::mem::replace(waiting, sender).send(delivery);
+        }
+    }
+
+    /// Ends the request, if it is pending.
+    fn fail(&mut self, failure: RequestFailure) {
+        match std::mem::take(&mut self.state) {
+            SlotState::Pending(sender) => {
+                let _gone = sender.send(Delivery { result: Err(failure), next: None });
+            }
+            ended => self.state = ended,
+        }
+    }
 }
 
 impl PendingReply {
-    /// Returns the reply subject.
-    pub(super) fn subject(&self) -> Subject {
-        let prefix = &self.replies.prefix;
-        let mut subject = String::with_capacity(prefix.len() + ReplyToken::LENGTH);
-        subject.push_str(prefix);
-        self.token.push_to(&mut subject);
-        subject.into()
+    /// Waits for the next message. Only an acknowledgement is followed by another.
+    pub(super) async fn next(&mut self) -> Result<Received, RequestFailure> {
+        let delivery = (&mut self.receiver).await;
+        let Delivery { result, next } =
+            delivery.map_err(|_ended| RequestFailure::ConnectionLost)?;
+        if let Some(next) = next {
+            self.receiver = next;
+        }
+        result
+    }
+
+    /// Frees the slot of a request that was not published.
+    pub(super) fn withdraw(self) {
+        if let Some(slot) = self.replies.slots.lock().all.get_mut(self.token.slot as usize) {
+            slot.unanswered = None;
+        }
     }
 }
 
 impl Drop for PendingReply {
     fn drop(&mut self) {
-        self.replies.release(self.token);
+        let mut slots = self.replies.slots.lock();
+        if let Some(slot) = slots.all.get_mut(self.token.slot as usize) {
+            if matches!(slot.state, SlotState::Pending(_)) {
+                slot.state = SlotState::Abandoned;
+            }
+            slots.free.push_back(self.token.slot);
+        }
     }
 }
 
@@ -247,10 +322,13 @@ impl ReplyToken {
     /// Number of hexadecimal digits for both fields.
     const LENGTH: usize = 16;
 
-    fn push_to(self, text: &mut String) {
+    fn subject(self, inbox: &str) -> Subject {
         let value = u64::from(self.slot) << 32 | u64::from(self.generation);
         let digit = |shift: u32| DIGITS[(value >> shift) as usize & 0xf] as char;
-        text.extend((0..64).step_by(4).rev().map(digit));
+        let mut subject = String::with_capacity(inbox.len() + Self::LENGTH);
+        subject.push_str(inbox);
+        subject.extend((0..64).step_by(4).rev().map(digit));
+        subject.into()
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -262,43 +340,41 @@ impl ReplyToken {
     }
 }
 
-/// Returns the stream name if `message` looks like a JetStream acknowledgement. A service's
-/// response may look the same.
-pub(super) fn acknowledging_stream(message: &Message) -> Option<String> {
-    #[derive(serde::Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "lists the other fields that an acknowledgement may have")]
-    struct Acknowledgement {
-        stream: String,
-        seq: u64,
-        domain: Option<String>,
-        duplicate: Option<bool>,
-        val: Option<String>,
-        batch: Option<String>,
-        count: Option<u64>,
-        error: Option<serde_json::Value>,
-    }
-    if message.headers.is_some() || message.payload.first() != Some(&b'{') {
-        return None;
-    }
-    let read = serde_json::from_slice::<Acknowledgement>(
-        message.payload.get(..ACKNOWLEDGEMENT_MAX.min(message.payload.len()))?,
-    );
-    read.ok().map(|it| it.stream)
+/// [NAT-38] Returns whether `message` has the form of the server's notice that nobody subscribes.
+fn is_no_responders(message: &Message) -> bool {
+    let mut names = message.headers.iter().flat_map(|it| it.iter()).map(|(name, _)| name.as_ref());
+    message.status == Some(StatusCode::NO_RESPONDERS)
+        && message.description.is_none()
+        && message.payload.is_empty()
+        && names.all(|name: &str| name == "Nats-Subject")
 }
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// Maximum size of an acknowledgement in bytes. Stream and domain names have at most 255 each.
-const ACKNOWLEDGEMENT_MAX: usize = 1024;
 /// One slot per request in flight.
 const SLOTS: u32 = limits::IN_FLIGHT_MAX as u32;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     const FIRST: ConnectionId = ConnectionId(0);
+
+    fn table() -> Arc<Replies> {
+        Arc::new(Replies::new("_INBOX.x", BusMetrics::default()))
+    }
+
+    fn write(replies: &Arc<Replies>, subject: &str) -> Option<(PendingReply, Subject)> {
+        let route = Arc::new(Subjects::new(subject.to_owned()));
+        replies.register(Published {
+            subject: subject.into(),
+            route,
+            connection: FIRST,
+            is_write: true,
+        })
+    }
 
     fn reply_to(subject: &Subject) -> Message {
         Message {
@@ -312,109 +388,98 @@ mod tests {
         }
     }
 
+    /// Describes what the request has got since the last call.
+    fn got(pending: &mut PendingReply) -> String {
+        match pending.next().now_or_never() {
+            None => "nothing".to_owned(),
+            Some(Ok(Received::Reply(_))) => "reply".to_owned(),
+            Some(Ok(Received::Acknowledgement(_, it))) => it.stream,
+            Some(Err(failure)) => format!("{failure:?}"),
+        }
+    }
+
     fn counts(replies: &Replies) -> (u64, u64) {
         (replies.metrics.late.get(), replies.metrics.duplicate.get())
     }
 
     #[test]
     fn delivers_a_reply_only_to_its_request() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut first = replies.register("svc", FIRST).unwrap();
-        let mut second = replies.register("svc", FIRST).unwrap();
-        assert!(first.subject().starts_with("_INBOX.x."));
-        assert_ne!(first.subject(), second.subject());
-        replies.deliver(reply_to(&second.subject()), FIRST);
-        assert!(first.reply.try_recv().is_err());
-        assert_eq!(second.reply.try_recv().unwrap().unwrap().subject, second.subject());
+        let replies = table();
+        let (mut first, unanswered) = write(&replies, "svc").unwrap();
+        let (mut second, subject) = write(&replies, "svc").unwrap();
+        assert!(subject.starts_with("_INBOX.x."));
+        replies.deliver(reply_to(&subject), FIRST);
+        assert_eq!([got(&mut first), got(&mut second)], ["nothing", "reply"]);
         assert_eq!(counts(&replies), (0, 0));
         // [NAT-17] A duplicate is recognized both before and after the slot is freed.
-        let subject = second.subject();
         replies.deliver(reply_to(&subject), FIRST);
         drop(second);
         replies.deliver(reply_to(&subject), FIRST);
         assert_eq!(counts(&replies), (0, 2));
         // Late.
-        let subject = first.subject();
         drop(first);
-        replies.deliver(reply_to(&subject), FIRST);
+        replies.deliver(reply_to(&unanswered), FIRST);
         replies.deliver(reply_to(&"_INBOX.x.zz".into()), FIRST);
         assert_eq!(counts(&replies), (2, 2));
     }
 
     #[test]
     fn reused_slot_has_a_new_subject() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let old = replies.register("svc", FIRST).unwrap().subject();
-        let mut all: Vec<_> = (0..SLOTS).map(|_| replies.register("svc", FIRST).unwrap()).collect();
-        assert!(replies.register("svc", FIRST).is_none(), "all slots are in use");
+        let replies = table();
+        let old = write(&replies, "svc").unwrap().1;
+        let mut all: Vec<_> = (0..SLOTS).map(|_| write(&replies, "svc").unwrap().0).collect();
+        assert!(write(&replies, "svc").is_none(), "all slots are in use");
         replies.deliver(reply_to(&old), FIRST);
         assert_eq!(counts(&replies), (1, 0));
-        assert!(all.iter_mut().all(|pending| pending.reply.try_recv().is_err()));
+        assert!(all.iter_mut().all(|pending| got(pending) == "nothing"));
         all.pop();
-        assert!(replies.register("svc", FIRST).is_some());
+        assert!(write(&replies, "svc").is_some());
     }
 
     #[test]
     fn a_denied_inbox_fails_pending_requests() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut pending = replies.register("svc", FIRST).unwrap();
-        replies.fail_all();
-        let ended = pending.reply.try_recv();
-        assert_eq!(ended.unwrap_err(), oneshot::error::TryRecvError::Closed);
-        replies.deliver(reply_to(&pending.subject()), FIRST);
+        let replies = table();
+        let (mut pending, subject) = write(&replies, "svc").unwrap();
+        replies.fail_inbox();
+        assert_eq!(got(&mut pending), "InboxLost");
+        replies.deliver(reply_to(&subject), FIRST);
         assert_eq!(counts(&replies), (1, 0));
     }
 
     #[test]
-    fn permission_error_fails_only_the_newest_request() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let [mut before, mut denied] = [(); 2].map(|()| replies.register("svc", FIRST).unwrap());
-        let mut other = replies.register("other", FIRST).unwrap();
-        replies.deny("svc", FIRST);
-        assert_eq!(denied.reply.try_recv().unwrap().unwrap_err(), Forbidden);
-        for pending in [&mut before, &mut other] {
-            assert_eq!(pending.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
-        }
-        replies.deny("svc", FIRST);
-        replies.deny("svc", FIRST);
-        assert!(before.reply.try_recv().unwrap().is_err());
-    }
-
-    #[test]
-    fn permission_error_spares_a_request_that_may_have_run() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut running = replies.register("svc", FIRST).unwrap();
+    fn requests_fail_only_when_each_has_a_denial() {
+        // [NAT-38] A permission may have been granted or withdrawn between the first two.
+        let replies = table();
+        let mut all = ["svc", "svc", "other"].map(|it| write(&replies, it).unwrap().0);
         replies.deny("svc", ConnectionId(1));
-        drop(replies.register("svc", FIRST));
         replies.deny("svc", FIRST);
-        assert_eq!(running.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
+        assert_eq!(all.each_mut().map(got), ["nothing"; 3]);
+        replies.deny("svc", FIRST);
+        assert_eq!(all.each_mut().map(got), ["Forbidden", "Forbidden", "nothing"]);
     }
 
     #[test]
-    fn ignores_stream_acknowledgements() {
-        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut pending = replies.register("svc", FIRST).unwrap();
-        let subject = pending.subject();
-        let with =
-            |payload: &'static str| Message { payload: payload.into(), ..reply_to(&subject) };
-        let acknowledgements = [
-            r#"{"stream":"REC", "seq":2}"#,
-            r#"{"stream":"REC","domain":"hub","seq":2,"duplicate":true}"#,
-            r#"{"error":{"code":400,"err_code":10077,"description":"full"},"stream":"REC","seq":0}"#,
-        ];
-        for payload in acknowledgements {
-            assert_eq!(acknowledging_stream(&with(payload)).unwrap(), "REC");
-        }
-        for payload in ["", "{}", r#"{"stream":"REC"}"#, r#"{"stream":"REC","seq":2,"paid":1}"#] {
-            assert_eq!(acknowledging_stream(&with(payload)), None, "{payload}");
-        }
-        replies.ignore_stream("REC".to_owned());
-        replies.deliver(with(acknowledgements[0]), FIRST);
-        assert!(pending.reply.try_recv().is_err());
-        // Another stream's acknowledgement is the service's response.
-        let relayed = with(r#"{"stream":"ORDERS","seq":2}"#);
-        replies.deliver(relayed.clone(), FIRST);
-        assert_eq!(pending.reply.try_recv().unwrap().unwrap().payload, relayed.payload);
-        assert_eq!((replies.metrics.acknowledgements.get(), counts(&replies)), (1, (0, 0)));
+    fn a_denial_may_be_for_a_request_that_has_ended() {
+        let replies = table();
+        let (mut running, _) = write(&replies, "svc").unwrap();
+        drop(write(&replies, "svc"));
+        replies.deny("svc", FIRST);
+        assert_eq!(got(&mut running), "nothing");
+    }
+
+    #[test]
+    fn an_acknowledgement_does_not_end_the_request() {
+        // [NAT-39]
+        let replies = table();
+        let (mut pending, subject) = write(&replies, "svc").unwrap();
+        let payload = r#"{"stream":"REC","seq":2}"#.into();
+        let acknowledgement = Message { payload, ..reply_to(&subject) };
+        replies.deliver(acknowledgement.clone(), FIRST);
+        // [NAT-38] The stream was a subscriber, so this is not the server's notice.
+        let status = Some(StatusCode::NO_RESPONDERS);
+        replies.deliver(Message { status, ..reply_to(&subject) }, FIRST);
+        replies.deliver(acknowledgement, FIRST);
+        assert_eq!([got(&mut pending), got(&mut pending)], ["REC", "reply"]);
+        assert_eq!((replies.metrics.acknowledgements.get(), counts(&replies)), (2, (0, 0)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_nats::{Client, ConnectError, ConnectErrorKind, Event, Subscriber};
+use async_nats::{ConnectError, ConnectErrorKind, Event, Subscriber};
 use cmtp_bus::{BusServer, BusUrl};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -13,16 +13,15 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::upstream::nats::keys;
 use crate::upstream::nats::link::LinkState;
+use crate::upstream::nats::link::sender::Sender;
 use crate::upstream::nats::replies::{ConnectionId, Replies};
 use crate::upstream::nats::server_fault::ServerFault;
-use crate::upstream::nats::{PING_INTERVAL, REPLIES_MAX, keys};
 
 /// A client of one server, subscribed to the link's inbox.
 pub(super) struct Connection {
-    pub(super) id: ConnectionId,
-    /// Each request holds a reference until it ends.
-    pub(super) client: Arc<Client>,
+    pub(super) sender: Arc<Sender>,
     pub(super) server: BusServer,
     received: Subscriber,
     events: mpsc::UnboundedReceiver<Event>,
@@ -32,6 +31,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects to the first of the known servers that accepts.
     pub(super) async fn open(state: &LinkState, url: &BusUrl) -> Result<Self, ConnectError> {
+        let _turn = state.endpoint.turn.lock().await;
         let mut servers = state.endpoint.servers(url)?.into_iter();
         let mut attempts = FuturesUnordered::new();
         let mut cause = None;
@@ -62,7 +62,7 @@ impl Connection {
             let is_tls = state.endpoint.is_tls.load(Ordering::Relaxed);
             let options = if is_tls { options.require_tls(true) } else { options };
             options
-                .name(format!("cmtpd {}", state.subject).trim_end())
+                .name(&state.name)
                 .custom_inbox_prefix(&state.prefix)
                 .subscription_capacity(REPLIES_MAX)
                 .ping_interval(PING_INTERVAL)
@@ -92,32 +92,45 @@ impl Connection {
             key_server = Some(AbortOnDropHandle::new(tokio::spawn(serving)));
         }
         let id = ConnectionId(state.connections.fetch_add(1, Ordering::Relaxed));
-        Ok(Self { id, client: Arc::new(client), server, received, events, _key_server: key_server })
+        let sender = Arc::new(Sender::new(id, client));
+        Ok(Self { sender, server, received, events, _key_server: key_server })
     }
 
-    /// Delivers replies and events until the client closes.
-    pub(super) async fn receive(&mut self, replies: &Replies, on_event: impl Fn(Event)) {
+    /// Delivers replies until the next event. Returns `None` once the client has closed.
+    pub(super) async fn next_event(&mut self, replies: &Replies) -> Option<Event> {
         loop {
             tokio::select! {
-                Some(message) = self.received.next() => replies.deliver(message, self.id),
-                Some(event) = self.events.recv() => on_event(event),
-                else => return,
+                // The replies that arrived before a loss still count.
+                biased;
+                Some(message) = self.received.next() => replies.deliver(message, self.sender.id),
+                Some(event) = self.events.recv() => return Some(event),
+                else => return None,
             }
+        }
+    }
+
+    /// Subscribes to the current inbox of `replies` in place of the earlier one.
+    pub(super) async fn resubscribe(&mut self, replies: &Replies) {
+        // Both fail only if the client has closed, which `next_event` reports.
+        let _closed = self.received.unsubscribe().await;
+        if let Ok(received) = self.sender.client.subscribe(replies.subject()).await {
+            self.received = received;
         }
     }
 
     /// Closes a replaced connection once `overlap` has passed and its requests have ended.
     pub(super) async fn drain(mut self, replies: Arc<Replies>, overlap: Duration) {
-        let client = Arc::downgrade(&self.client);
+        let sender = Arc::downgrade(&self.sender);
         let unused = async {
             sleep(overlap).await;
-            while client.strong_count() > 1 {
+            while sender.strong_count() > 1 {
                 sleep(DRAIN_INTERVAL).await;
             }
         };
+        // Its events no longer describe the link.
+        let closed = async { while self.next_event(&replies).await.is_some() {} };
         tokio::select! {
-            // Its events no longer describe the link.
-            () = self.receive(&replies, drop) => {}
+            () = closed => {}
             () = unused => {}
         }
     }
@@ -129,6 +142,11 @@ fn is_rejection(error: &ConnectError) -> bool {
         || ServerFault::parse(&error.to_string()) == ServerFault::ConnectionLimit
 }
 
+/// A dead server is detected after three intervals, which is within `service-deadline`.
+const PING_INTERVAL: Duration = Duration::from_secs(8);
+/// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in
+/// flight, only a flood of unsolicited replies fills it. Memory is allocated on demand.
+const REPLIES_MAX: usize = 16 * cmtp_spec::limits::IN_FLIGHT_MAX as usize;
 /// Reconnect attempts that the client makes by itself before it closes. Zero would mean no limit.
 ///
 /// [NAT-27] It discards its write buffer then, so it sends nothing twice.

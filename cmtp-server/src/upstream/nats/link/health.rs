@@ -1,17 +1,18 @@
-//! Health of a link: connection events, permission errors, and streams that capture requests.
+//! Health of a link: connection events and permission errors.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_nats::connection::State;
-use async_nats::{Client, ConnectError, Event};
+use async_nats::{ConnectError, Event};
 use cmtp_view::printable;
 use tokio::time::{sleep, timeout};
 
+use crate::upstream::nats::isolation::{Lane, Subjects};
 use crate::upstream::nats::link::LinkState;
+use crate::upstream::nats::link::sender::Sender;
 use crate::upstream::nats::replies::ConnectionId;
 use crate::upstream::nats::server_fault::ServerFault;
-use crate::upstream::nats::streams;
 use crate::upstream::nats::troubles::TroubleKind;
 
 impl LinkState {
@@ -19,19 +20,10 @@ impl LinkState {
     pub(super) fn on_event(&self, event: Event, connection: ConnectionId) {
         match event {
             Event::Connected => self.on_connected(),
-            Event::Disconnected => {
-                self.lost.notify_waiters();
-                let is_unplanned = !self.is_probing.load(Ordering::Relaxed);
-                if is_unplanned {
-                    self.metrics.losses.inc();
-                    self.logged.lock().clear();
-                    self.is_loss_unlogged.store(true, Ordering::Relaxed);
-                }
-                self.mark_down("the connection was lost", is_unplanned && self.subject.is_empty());
-            }
+            Event::Disconnected => self.on_lost(connection),
             Event::LameDuckMode => {
                 let text = "the NATS server is shutting down and will close the connection";
-                if self.metrics.troubles.insert(TroubleKind::Shutdown, &self.subject, text) {
+                if self.metrics.troubles.insert(TroubleKind::Shutdown, &self.prefix, text) {
                     tracing::warn!("{text}");
                 }
             }
@@ -51,68 +43,86 @@ impl LinkState {
     }
 
     /// Records the loss of a client that closed without reporting it.
-    pub(super) fn on_closed(&self, client: &Client) {
-        if client.connection_state() == State::Connected {
-            self.lost.notify_waiters();
-            self.metrics.losses.inc();
-            self.is_loss_unlogged.store(true, Ordering::Relaxed);
-            self.mark_down("the NATS client closed", self.subject.is_empty());
+    pub(super) fn on_closed(&self, sender: &Sender) {
+        if sender.is_connected() {
+            self.on_lost(sender.id);
         }
     }
 
     pub(super) fn on_connect_error(&self, error: &ConnectError) {
-        // The main connection has no fallback, so for it the limit is an ordinary failure.
-        let is_at_connection_limit = !self.subject.is_empty()
-            && ServerFault::parse(&error.to_string()) == ServerFault::ConnectionLimit;
-        self.is_at_connection_limit.store(is_at_connection_limit, Ordering::Relaxed);
-        if is_at_connection_limit {
-            self.warn_once(
-                "NATS connection limit reached, so a faulty service can disrupt other routes: \
-                 allow the node's NATS user one connection per routed subject",
-            );
-        } else {
-            self.mark_down(&error.to_string(), true);
+        let cause = error.to_string();
+        if self.lane == Lane::MAIN || ServerFault::parse(&cause) != ServerFault::ConnectionLimit {
+            return self.mark_down(&cause);
         }
+        let text = "NATS connection limit reached, so a faulty service can disrupt other routes: \
+                    allow the node's NATS user five connections";
+        self.metrics.troubles.warn(TroubleKind::ConnectionLimit, "", text.to_owned());
+        if let Some(links) = self.links.upgrade() {
+            links.release();
+        }
+    }
+
+    /// Returns whether the node or the server has announced the loss of the connection.
+    pub(super) fn is_loss_expected(&self) -> bool {
+        self.is_probing.load(Ordering::Relaxed) || self.is_loss_announced.load(Ordering::Relaxed)
+    }
+
+    /// Reports a connection that broke although NATS was up.
+    pub(super) fn warn_of_break(&self, suspects: &[Arc<Subjects>]) {
+        if suspects.is_empty() {
+            return;
+        }
+        let mut names = Vec::from_iter(suspects.iter().take(NAMES_MAX).map(|it| it.name.as_str()));
+        names.extend((suspects.len() > NAMES_MAX).then_some("others"));
+        let names = names.join(", ");
+        let text = format!(
+            "a NATS connection broke during requests on {names}. Likely causes: a reply with a \
+             malformed header, such as an error text of several lines; a burst of replies above the \
+             server's max_pending; a network fault"
+        );
+        self.metrics.troubles.warn(TroubleKind::Break, &names, text);
+    }
+
+    fn on_lost(&self, connection: ConnectionId) {
+        self.replies.fail_reads(connection);
+        if !self.is_probing.load(Ordering::Relaxed) {
+            self.metrics.losses.inc();
+            self.logged.lock().clear();
+        }
+        // The result of the next attempt is logged.
+        let text = self.describe("the connection was lost");
+        self.metrics.troubles.insert(TroubleKind::Connection, &self.prefix, &text);
     }
 
     fn on_connected(&self) {
         let is_unplanned = !self.is_probing.swap(false, Ordering::Relaxed);
         // If the server still denies a subscription, it reports that again shortly.
-        for flag in [
-            &self.is_subscription_denied,
-            &self.is_key_subject_denied,
-            &self.is_at_connection_limit,
-        ] {
+        for flag in
+            [&self.is_subscription_denied, &self.is_key_subject_denied, &self.is_loss_announced]
+        {
             flag.store(false, Ordering::Relaxed);
         }
         self.logged.lock().clear();
         let troubles = &self.metrics.troubles;
-        troubles.clear(TroubleKind::Shutdown, &self.subject);
-        let is_last = troubles.clear(TroubleKind::Connection, &self.subject);
-        let is_first = self.subject.is_empty() && !troubles.has(TroubleKind::Connection);
-        if self.is_loss_unlogged.swap(false, Ordering::Relaxed) {
-            tracing::warn!(
-                "the NATS connection for {} was lost and restored; replies in between were lost. \
-                 Likely causes: a server restart, or a reply whose headers are not plain text",
-                self.subject
-            );
-        } else if is_unplanned && (is_last || is_first) {
+        troubles.clear(TroubleKind::Shutdown, &self.prefix);
+        let is_last = troubles.clear(TroubleKind::Connection, &self.prefix);
+        let is_first = self.lane == Lane::MAIN && !troubles.has(TroubleKind::Connection);
+        if is_unplanned && (is_last || is_first) {
             tracing::info!("connected to NATS");
         }
-        self.changed.send_replace(());
     }
 
-    /// Records that the connection is down. Logs the cause immediately if `log_now` is set.
-    fn mark_down(&self, cause: &str, log_now: bool) {
-        let text = format!("bus {}: {}", *self.endpoint.url.borrow(), printable(cause));
-        let is_new = self.metrics.troubles.insert(TroubleKind::Connection, &self.subject, &text);
-        if log_now {
-            self.is_loss_unlogged.store(false, Ordering::Relaxed);
-            if is_new && self.is_first_warning(&text) {
-                tracing::warn!("NATS is unreachable; requests to it fail until it is back: {text}");
-            }
+    /// Records and logs that the connection is down.
+    fn mark_down(&self, cause: &str) {
+        let text = self.describe(cause);
+        let is_new = self.metrics.troubles.insert(TroubleKind::Connection, &self.prefix, &text);
+        if is_new && self.is_first_warning(&text) {
+            tracing::warn!("NATS is unreachable; requests to it fail until it is back: {text}");
         }
-        self.changed.send_replace(());
+    }
+
+    fn describe(&self, cause: &str) -> String {
+        format!("bus {}: {}", *self.endpoint.url.borrow(), printable(cause))
     }
 
     /// Handles an `-ERR` message from the server.
@@ -133,7 +143,7 @@ impl LinkState {
                 self.is_inbox_denied.store(true, Ordering::Relaxed);
                 self.is_subscription_denied.store(true, Ordering::Relaxed);
                 // Requests already sent will get no reply.
-                self.replies.fail_all();
+                self.replies.fail_inbox();
                 let (inbox, _) = self.prefix.rsplit_once('.').unwrap_or_default();
                 self.report_denied_subscription(&format!("{inbox}.>"), "no service can respond");
                 self.changed.send_replace(());
@@ -142,7 +152,10 @@ impl LinkState {
             ServerFault::Subscription(_keys) => {
                 self.is_key_subject_denied.store(true, Ordering::Relaxed)
             }
-            ServerFault::Expired => self.mark_down(text, true),
+            ServerFault::Expired => {
+                self.is_loss_announced.store(true, Ordering::Relaxed);
+                self.mark_down(text);
+            }
             ServerFault::SubscriptionLimit => {
                 self.is_subscription_denied.store(true, Ordering::Relaxed);
                 let subject = "anything more (maximum subscriptions exceeded)";
@@ -160,42 +173,35 @@ impl LinkState {
             "NATS does not let the node subscribe to {subject} (permissions violation), so \
              {consequence}: grant the permission to the node's NATS user"
         );
-        if self.metrics.troubles.insert(TroubleKind::Subscription, &self.subject, &text) {
+        if self.metrics.troubles.insert(TroubleKind::Subscription, &self.prefix, &text) {
             tracing::error!("{text}");
         }
     }
 
-    /// Checks permissions and streams, which only an operator changes, after each connect and
-    /// periodically.
-    pub(super) async fn monitor(&self, client: &Client) {
-        let (mut changed, mut is_new) = (self.changed.subscribe(), true);
+    /// Checks permissions, which only an operator changes, after each connect and periodically.
+    pub(super) async fn monitor(&self, sender: &Sender) {
+        let mut changed = self.changed.subscribe();
         loop {
             // Give the server time to report denied subscriptions.
             sleep(SETTLE_TIME).await;
-            if client.connection_state() == State::Connected {
-                if !self.is_subscription_denied.load(Ordering::Relaxed) {
-                    self.is_inbox_denied.store(false, Ordering::Relaxed);
-                    match self.denied_key_subject() {
-                        Some(keys) => self
-                            .report_denied_subscription(&keys, "layered services cannot get keys"),
-                        None => {
-                            self.metrics.troubles.clear(TroubleKind::Subscription, &self.subject);
-                        }
+            if sender.is_connected() && !self.is_subscription_denied.load(Ordering::Relaxed) {
+                self.is_inbox_denied.store(false, Ordering::Relaxed);
+                match self.denied_key_subject() {
+                    Some(keys) => {
+                        self.report_denied_subscription(&keys, "layered services cannot get keys");
                     }
-                }
-                // A stream created later is detected by its first acknowledgement.
-                let is_due = is_new || self.metrics.troubles.has(TroubleKind::Stream);
-                if is_due && !self.subject.is_empty() && !self.is_pattern {
-                    self.check_streams(client).await;
+                    None => {
+                        self.metrics.troubles.clear(TroubleKind::Subscription, &self.prefix);
+                    }
                 }
             }
             let is_inbox_denied = self.is_inbox_denied.load(Ordering::Relaxed);
             let delay = if is_inbox_denied { CHECK_INTERVAL_DENIED } else { CHECK_INTERVAL };
-            is_new = timeout(delay, changed.changed()).await.is_ok();
+            let is_new = timeout(delay, changed.changed()).await.is_ok();
             if !is_new && (is_inbox_denied || self.denied_key_subject().is_some()) {
                 // The server does not announce new permissions, so reconnect to test them.
                 self.is_probing.store(true, Ordering::Relaxed);
-                let _reconnected = client.force_reconnect().await;
+                let _reconnected = sender.client.force_reconnect().await;
             }
         }
     }
@@ -205,48 +211,6 @@ impl LinkState {
         let is_missing = self.is_key_subject_denied.load(Ordering::Relaxed)
             && self.endpoint.is_layered.load(Ordering::Relaxed);
         self.keys.as_ref().filter(|_| is_missing).map(|keys| keys.subject())
-    }
-
-    async fn check_streams(&self, client: &Client) {
-        let Some(streams) = streams::acknowledging(client, &self.subject).await else { return };
-        match streams.first() {
-            // A stream below an API's prefix may have only events, which nobody calls.
-            Some(_) if self.subject.ends_with(".>") => {}
-            Some(stream) => self.report_stream(stream, &self.subject),
-            None => {
-                self.metrics.troubles.clear(TroubleKind::Stream, &self.subject);
-            }
-        }
-        self.replies.set_ignored_streams(streams);
-    }
-
-    /// Returns whether `stream` really acknowledges requests on `subject`.
-    pub(super) async fn is_acknowledging(
-        &self,
-        client: &Client,
-        stream: &str,
-        subject: &str,
-    ) -> bool {
-        // If the query fails, assume so: a write that no service performed must not appear
-        // successful.
-        let is_acknowledging = streams::acknowledging(client, subject)
-            .await
-            .is_none_or(|streams| streams.contains(stream));
-        if is_acknowledging {
-            self.report_stream(stream, subject);
-            self.replies.ignore_stream(stream.to_owned());
-        }
-        is_acknowledging
-    }
-
-    fn report_stream(&self, stream: &str, subject: &str) {
-        let (stream, subject) = (printable(stream), printable(subject));
-        let text = format!(
-            "the JetStream stream {stream} records {subject} and acknowledges each request as if it were the service: set no_ack on the stream"
-        );
-        if self.metrics.troubles.insert(TroubleKind::Stream, &self.subject, &text) {
-            tracing::error!("{text}");
-        }
     }
 
     /// Logs a warning once per connection.
@@ -264,10 +228,12 @@ impl LinkState {
 
 /// Time for the server to report denied subscriptions.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
-/// Interval between checks of streams and permissions.
+/// Interval between checks of permissions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Check interval while the inbox is denied. Reconnecting then loses no replies.
 const CHECK_INTERVAL_DENIED: Duration = Duration::from_secs(5);
+/// Maximum number of routes that a warning names.
+const NAMES_MAX: usize = 5;
 /// Maximum number of distinct warnings per connection, since callers may choose subjects.
 const WARNINGS_MAX: usize = 64;
 
@@ -278,12 +244,21 @@ mod tests {
     use super::*;
     use crate::upstream::nats::BusMetrics;
     use crate::upstream::nats::endpoint::NatsEndpoint;
+    use crate::upstream::nats::link::LinkSettings;
+
+    fn link() -> LinkState {
+        LinkState::new(LinkSettings {
+            lane: Lane::MAIN,
+            links: std::sync::Weak::new(),
+            endpoint: NatsEndpoint::new("nats://ann:secret@bus".into()),
+            keys: None,
+            metrics: BusMetrics::default(),
+        })
+    }
 
     /// Returns the `/healthz` text after `events`, and whether the inbox is denied.
     fn after(events: &[Event]) -> (String, bool) {
-        let (endpoint, metrics) =
-            (NatsEndpoint::new("nats://ann:secret@bus".into()), BusMetrics::default());
-        let state = LinkState::new(endpoint, "svc", false, None, metrics);
+        let state = link();
         events.iter().for_each(|event| state.on_event(event.clone(), ConnectionId(0)));
         let is_inbox_denied = state.is_inbox_denied.load(Ordering::Relaxed);
         (state.metrics.troubles.lines().join("\n").replace(&state.prefix, "INBOX"), is_inbox_denied)
@@ -330,8 +305,7 @@ mod tests {
 
     #[test]
     fn detects_a_denied_inbox() {
-        let endpoint = NatsEndpoint::new("nats://bus".into());
-        let state = LinkState::new(endpoint, "svc", false, None, BusMetrics::default());
+        let state = link();
         let text =
             format!("Permissions Violation for Subscription to \"{}\"", state.replies.subject());
         state.on_event(Event::ServerError(ServerError::Other(text)), ConnectionId(0));

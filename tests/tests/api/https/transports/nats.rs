@@ -9,7 +9,6 @@ use cmtp_spec::{FieldIndex, Step, binding};
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, NatsServer, Node, OutputExt, assert_has, binary, reserve_port};
 use cmtp_view::Call as Shown;
-use futures::StreamExt;
 
 use super::service::{COOKIE, FAIL, Service};
 use super::{PASSWORD, ROUTE, Shop, TRACE};
@@ -358,6 +357,7 @@ fn a_request_above_the_servers_limit_has_no_effect() {
     let (_server, shop) = start("");
     // The headers count too.
     let response = shop.rejects(&shop.post("/orders/create", &"x".repeat(1 << 20)), 413);
+    assert_has(&response.text(), &["1048576 bytes", "max_payload"]);
     let proof = shop.public.proof(response.header("cmtp-proof"));
     assert!(
         proof.message.answer().unwrap().layer().unwrap().value(FieldIndex::NO_EFFECT).is_some()
@@ -369,23 +369,19 @@ fn a_stream_below_the_prefix_does_not_reply_for_the_service() {
     let store = tempfile::tempdir().unwrap();
     let server = NatsServer::start_with(&["-js", "-sd", store.path().to_str().unwrap()]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut lookups = runtime.block_on(async {
+    runtime.block_on(async {
         let client = async_nats::connect(&server.url).await.unwrap();
         let config = stream::Config {
             name: "ALL".into(),
             subjects: vec!["acme.shop.orders.>".into()],
             ..Default::default()
         };
-        let lookups = client.subscribe("$JS.API.STREAM.INFO.ALL").await.unwrap();
         jetstream::new(client).create_stream(config).await.unwrap();
-        lookups
     });
     let shop = Shop::start(&server, Service::on_nats(&server, "acme.>"), "");
-    // The node looks for the stream before any call, but the first call may overtake the result.
-    runtime.block_on(async move { lookups.next().await.unwrap() });
-    let call = shop.post("/orders/create", "tea");
-    let responses = (0..9).map(|_| shop.public.send(&call));
-    assert!(responses.filter(|it| it.text() != "tea").count() <= 1);
+    for _ in 0..9 {
+        assert_eq!(shop.public.send(&shop.post("/orders/create", "tea")).text(), "tea");
+    }
 }
 
 #[test]

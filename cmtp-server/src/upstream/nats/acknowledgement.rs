@@ -1,0 +1,171 @@
+//! [NAT-39] JetStream acknowledgements, which look like a service's reply.
+//!
+//! Unless it has `no_ack`, a stream acknowledges each message to the reply subject. The stream may
+//! be in another account, behind a leaf node, or on a subject that the server maps the request to,
+//! so finding no stream on the request's subject proves nothing. A service may also pass on the
+//! acknowledgement of a message of its own. Only the stored message tells the two apart.
+
+use async_nats::Message;
+use bytes::Bytes;
+use cmtp_spec::{SECOND, headers};
+use data_encoding::BASE64;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use crate::upstream::nats::{ERROR_CODE, ERROR_TEXT};
+
+/// The body of a reply that a stream may have sent.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "lists the other members that an acknowledgement may have")]
+pub(super) struct Acknowledgement {
+    pub(super) stream: String,
+    seq: u64,
+    domain: Option<String>,
+    #[serde(default)]
+    duplicate: bool,
+    val: Option<IgnoredAny>,
+    batch: Option<IgnoredAny>,
+    count: Option<IgnoredAny>,
+    error: Option<IgnoredAny>,
+}
+
+/// JetStream's response to a request for a stored message.
+#[derive(Deserialize)]
+struct Lookup {
+    message: Stored,
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    /// The header block, in base64.
+    #[serde(default)]
+    hdrs: String,
+    time: String,
+}
+
+impl Acknowledgement {
+    /// Returns `None` if no stream can have sent `message` in reply to a request of the node.
+    pub(super) fn parse(message: &Message) -> Option<Self> {
+        let Message { payload, headers, .. } = message;
+        if payload.first() != Some(&b'{') || payload.len() > ACKNOWLEDGEMENT_MAX {
+            return None;
+        }
+        let is_of_server =
+            |name: &str| name.starts_with("Nats-") && ![ERROR_CODE, ERROR_TEXT].contains(&name);
+        if !headers.iter().flat_map(|it| it.iter()).all(|(name, _)| is_of_server(name.as_ref())) {
+            return None;
+        }
+        let parsed: Self = serde_json::from_slice(payload).ok()?;
+        // [NAT-3] A request has no `Nats-Msg-Id`, so it cannot be a duplicate.
+        (!parsed.duplicate).then_some(parsed)
+    }
+
+    /// Returns the subject and the payload that request the acknowledged message, if one was stored.
+    pub(super) fn lookup(&self) -> Option<(String, Bytes)> {
+        // Anyone who can reply chooses these names.
+        let is_token = |name: &str| {
+            let is_special = |it: char| it.is_whitespace() || it.is_control() || ".*>".contains(it);
+            !name.is_empty() && !name.contains(is_special)
+        };
+        let api = match &self.domain {
+            None => "$JS.API".to_owned(),
+            Some(domain) if is_token(domain) => format!("$JS.{domain}.API"),
+            Some(_) => return None,
+        };
+        (self.error.is_none() && is_token(&self.stream)).then(|| {
+            let payload = json!({ "seq": self.seq }).to_string();
+            (format!("{api}.STREAM.MSG.GET.{}", self.stream), payload.into())
+        })
+    }
+}
+
+/// Returns whether the response to a lookup has a message of the service. `sent` is the time of the
+/// node's request, in microseconds since 1970.
+pub(super) fn is_message_of_service(response: &[u8], sent: u64) -> bool {
+    let Ok(Lookup { message }) = serde_json::from_slice(response) else { return false };
+    let Ok(block) = BASE64.decode(message.hdrs.as_bytes()) else { return false };
+    let Ok(stored) = message.time.parse::<Timestamp>() else { return false };
+    let is_request = String::from_utf8_lossy(&block).contains(headers::MESSAGE_ID);
+    // An older message is in another account's stream of the same name.
+    let is_new = i128::from(stored.as_microsecond()) >= i128::from(sent) - i128::from(CLOCK_SKEW);
+    is_new && !is_request
+}
+
+/// Maximum size of an acknowledgement in bytes. Stream and domain names have at most 255 each.
+const ACKNOWLEDGEMENT_MAX: usize = 1024;
+/// The time by which the clock of NATS may be behind the node's, in microseconds.
+const CLOCK_SKEW: u64 = 2 * SECOND;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    fn parse(payload: &'static str, header: Option<&'static str>) -> Option<Acknowledgement> {
+        let headers = header.map(|name| {
+            let mut headers = async_nats::HeaderMap::new();
+            headers.insert(name, "1");
+            headers
+        });
+        Acknowledgement::parse(&Message {
+            subject: "inbox".into(),
+            reply: None,
+            payload: payload.into(),
+            headers,
+            status: None,
+            description: None,
+            length: 0,
+        })
+    }
+
+    #[test]
+    fn recognizes_each_form_and_looks_up_only_a_stored_message() {
+        // [NAT-39]
+        let plain = r#"{"stream":"REC", "seq":2}"#;
+        let own = Some(Some("$JS.API.STREAM.MSG.GET.REC"));
+        let table = [
+            (plain, None, own),
+            (plain, Some("Nats-Request-Info"), own),
+            (
+                r#"{"stream":"REC","domain":"hub","seq":2}"#,
+                None,
+                Some(Some("$JS.hub.API.STREAM.MSG.GET.REC")),
+            ),
+            (r#"{"error":{"code":429},"stream":"REC","seq":0}"#, None, Some(None)),
+            (r#"{"stream":"A.B","seq":2}"#, None, Some(None)),
+            (r#"{"stream":"REC","domain":"a b","seq":2}"#, None, Some(None)),
+            (plain, Some("Content-Type"), None),
+            (plain, Some(ERROR_CODE), None),
+            (r#"{"stream":"REC","seq":2,"duplicate":true}"#, None, None),
+            (r#"{"stream":"REC","seq":2,"paid":1}"#, None, None),
+            (r#"{"stream":"REC"}"#, None, None),
+            ("", None, None),
+        ];
+        for (payload, header, expected) in table {
+            let subject = parse(payload, header).map(|it| it.lookup().map(|(subject, _)| subject));
+            assert_eq!(subject.as_ref().map(Option::as_deref), expected, "{payload} {header:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_message_that_no_node_sent_is_the_services() {
+        // [NAT-39]
+        let time = "2027-01-05T10:00:00.5Z";
+        let stored = u64::try_from(time.parse::<Timestamp>().unwrap().as_microsecond()).unwrap();
+        let with = |block: &str| json!({ "message": { "hdrs": BASE64.encode(block.as_bytes()), "time": time } });
+        let table = [
+            (json!({ "message": { "time": time } }), stored, true),
+            (with("NATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n"), stored + SECOND, true),
+            (with("NATS/1.0\r\ncmtp-message-id: 01\r\n\r\n"), stored, false),
+            (with(""), stored + 60 * SECOND, false),
+            (json!({ "error": { "code": 404 } }), stored, false),
+        ];
+        for (response, sent, expected) in table {
+            let found = is_message_of_service(response.to_string().as_bytes(), sent);
+            assert_eq!(found, expected, "{response}");
+        }
+    }
+}
