@@ -42,7 +42,6 @@ mod limits;
 mod listeners;
 mod node;
 mod node_keys;
-mod pem;
 mod pipeline;
 mod pool;
 mod proxy;
@@ -62,7 +61,7 @@ mod witness;
 pub mod https {
     pub use crate::gateway::in_node::{Https, prepare_apis};
     pub use crate::gateway::listener::error::HttpsError;
-    pub use crate::pem::CertificateError;
+    pub use cmtp_base::pem::CertificateError;
 }
 
 #[doc(hidden)]
@@ -71,7 +70,7 @@ pub mod shared_door {
     pub use crate::gateway::listener::certificate::Certificate;
     pub use crate::gateway::standalone::{SharedDoor, SharedDoorConfig};
     pub use crate::gateway::users::limits::UserLimits;
-    pub use crate::pem::CertificateError;
+    pub use cmtp_base::pem::CertificateError;
 }
 
 pub use crate::access::issuers::{

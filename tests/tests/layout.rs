@@ -22,17 +22,7 @@ const SERVER: &[&[&str]] = &[
     &["storage", "telemetry"],
     &["config", "node_keys"],
     &["share"],
-    &[
-        "clock",
-        "descriptors",
-        "limits",
-        "pem",
-        "pool",
-        "proxy",
-        "refusal",
-        "test_hooks",
-        "weak_map",
-    ],
+    &["clock", "descriptors", "limits", "pool", "proxy", "refusal", "test_hooks", "weak_map"],
 ];
 
 /// The modules of the node's gateway. Each may import only those in later rows.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use cmtp_base::pem::CertificateError;
 use cmtp_base::text::{self, BadPath, TextError};
 use cmtp_codec::SignatureError;
 use cmtp_codec::http::{
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::api::{ApiSettings, first_api_key};
 use super::route::{Destination, RouteEntry, is_passable};
 use super::upstream::{HttpServer, To, UpstreamSettings, read_url};
-use crate::pem::CertificateError;
 
 /// An HTTP service, and the settings for calling it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use cmtp_base::pem;
 use cmtp_base::text;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 
 use super::HttpRouteError;
-use crate::pem;
 
 /// The TLS settings for a route's upstreams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

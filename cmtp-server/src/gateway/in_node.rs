@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use cmtp_base::pem::{self, CertificateError, ReadFile};
 use cmtp_policy::{Policies, PolicyError};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -41,7 +42,6 @@ use crate::listeners::monitoring::{Http, Pages};
 use crate::node::Node;
 use crate::node::warnings::ListenerReport;
 use crate::node_keys::NodeKeys;
-use crate::pem::{self, CertificateError, ReadFile};
 use crate::test_hooks;
 
 /// The HTTPS listener of a single node, or of a cluster member in any role.

@@ -5,6 +5,7 @@ mod exporter;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use cmtp_base::pem::ReadFile;
 use cmtp_client::door::TraceParent;
 use opentelemetry::trace::{
     Span as _, SpanBuilder, SpanContext, SpanKind, Status, TraceContextExt, TraceState,
@@ -15,7 +16,6 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 
-use crate::pem::ReadFile;
 use crate::telemetry::spans::exporter::Exporter;
 use crate::telemetry::variables::{endpoint, variable};
 

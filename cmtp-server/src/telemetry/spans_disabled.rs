@@ -1,8 +1,8 @@
 //! The interface of `spans.rs` for a build without the feature `otel`. It makes no spans.
 
+use cmtp_base::pem::ReadFile;
 use cmtp_client::door::TraceParent;
 
-use crate::pem::ReadFile;
 use crate::telemetry::variables::endpoint;
 
 /// The export of this process's spans.

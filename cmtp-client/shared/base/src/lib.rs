@@ -15,6 +15,9 @@ mod journal_lock;
 pub mod manual;
 #[doc(hidden)]
 pub mod parallel;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod pem;
 #[cfg(unix)]
 #[doc(hidden)]
 pub mod platform;

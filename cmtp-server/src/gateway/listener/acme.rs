@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cmtp_base::pem::{CertificateError, ReadFile};
 use cmtp_base::text;
 use cmtp_codec::Digest;
 use data_encoding::BASE64URL_NOPAD;
@@ -30,7 +31,6 @@ use crate::gateway::listener::chain::{Chain, Defect};
 use crate::gateway::listener::error::HttpsError;
 use crate::gateway::listener::files::write_private;
 use crate::node_keys::NodeKeys;
-use crate::pem::{CertificateError, ReadFile};
 
 /// A certificate authority, and the files of the node's account, orders and certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cmtp_base::pem::{self, CertificateError, ReadFile, certified_key};
 use cmtp_base::text::TextError;
 use cmtp_codec::Digest;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
 use crate::gateway::listener::chain::Chain;
-use crate::pem::{self, CertificateError, ReadFile, certified_key};
 
 /// A certificate chain and its private key, from two PEM files.
 #[derive(Debug)]

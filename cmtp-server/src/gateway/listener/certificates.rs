@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::slice;
 use std::sync::Arc;
 
+use cmtp_base::pem::CertificateError;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
@@ -14,7 +15,6 @@ use tokio_rustls::TlsAcceptor;
 use crate::config::ANY_HOST;
 use crate::gateway::listener::certificate::Certificate;
 use crate::gateway::listener::chain::Defect;
-use crate::pem::CertificateError;
 
 /// The certificates that are in use. Without any setting, the listener serves plain HTTP.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::pem::CertificateError;
+use cmtp_base::pem::CertificateError;
 
 /// An error that prevents the listener from starting.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use cmtp_base::pem::{self, CertificateError};
 use cmtp_codec::Digest;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
@@ -14,7 +15,6 @@ use crate::config::{ANY_HOST, CERTIFICATES};
 use crate::gateway::listener::certificate::Certificate;
 use crate::gateway::listener::error::HttpsError;
 use crate::gateway::listener::files::write_private;
-use crate::pem::{self, CertificateError};
 
 /// Returns the file of the certificates, which has no secret.
 pub(crate) fn path(data: &Path) -> PathBuf {

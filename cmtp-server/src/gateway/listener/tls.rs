@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_base::pem::ReadFile;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use crate::gateway::listener::error::HttpsError;
 use crate::gateway::listener::renewal::Renewal;
 use crate::gateway::listener::self_signed;
 use crate::node_keys::NodeKeys;
-use crate::pem::ReadFile;
 
 /// Keeps the listener's certificates in line with the configuration.
 pub(crate) struct Tls {

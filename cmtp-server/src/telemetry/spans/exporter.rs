@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cmtp_base::pem::{self, CertificateError, ReadFile};
 use cmtp_base::system_tls;
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
@@ -21,7 +22,6 @@ use ureq::Agent;
 use ureq::http::{Request, Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use crate::pem::{self, CertificateError, ReadFile};
 use crate::proxy::optional_proxy;
 use crate::telemetry::variables::variable;
 

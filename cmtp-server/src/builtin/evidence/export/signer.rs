@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_base::pem::{self, CertificateError};
 use cmtp_client::evidence::{Credentials, TsaError};
 use cmtp_codec::Digest;
 use cmtp_pki::{Certificate, RevocationList};
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 
 use crate::clock;
 use crate::config::ExportSettings;
-use crate::pem::{self, CertificateError};
 
 /// A certificate that is valid now, and the way to sign under it.
 pub(super) struct Signer {

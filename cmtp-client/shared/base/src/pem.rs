@@ -4,15 +4,16 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use cmtp_base::text::{self, NotText, TextError, TextFault};
 use rustls::InconsistentKeys;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
+use crate::text::{self, NotText, TextError, TextFault};
+
 /// A function that reads a text file of at most the given size.
-pub(crate) type ReadFile = fn(&Path, u64) -> Result<String, TextError>;
+pub type ReadFile = fn(&Path, u64) -> Result<String, TextError>;
 
 /// An error loading a certificate or its key.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +33,7 @@ pub enum CertificateError {
 }
 
 /// Like [`text::read`], but the text around PEM sections may have any encoding.
-pub(crate) fn read(path: &Path, max: u64) -> Result<String, TextError> {
+pub fn read(path: &Path, max: u64) -> Result<String, TextError> {
     let read_lossy = || {
         let mut bytes = Vec::new();
         File::open(path).ok()?.take(max).read_to_end(&mut bytes).ok()?;
@@ -47,7 +48,7 @@ pub(crate) fn read(path: &Path, max: u64) -> Result<String, TextError> {
 }
 
 /// Reads a file that has at least one certificate.
-pub(crate) fn certificates(
+pub fn certificates(
     path: &Path,
     read_file: ReadFile,
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
@@ -90,7 +91,7 @@ fn parse_certificates(
 }
 
 /// Reads a certificate chain and the private key of its first certificate.
-pub(crate) fn certified_key(
+pub fn certified_key(
     chain_path: &Path,
     key_path: &Path,
     read_file: ReadFile,
@@ -135,4 +136,5 @@ fn invalid(path: &Path, cause: String) -> CertificateError {
     CertificateError::Invalid { path: path.to_owned(), cause }
 }
 
-pub(crate) const FILE_MAX: u64 = 1 << 20;
+/// Maximum size of a PEM file, in bytes.
+pub const FILE_MAX: u64 = 1 << 20;
