@@ -23,6 +23,7 @@ pub mod mesh;
 pub mod modules;
 mod nats;
 pub mod network;
+pub mod nkey;
 pub mod notes;
 pub mod random;
 pub mod session;

@@ -2,14 +2,13 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use cmtp_spec::Status;
+use cmtp_tests::nkey::{ACCOUNT, Key, USER, now, operator_config};
 use cmtp_tests::{NatsServer, until};
-use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
+use data_encoding::BASE64;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::fake::{Act, Fake};
 use super::site::{Site, outcome, plain};
@@ -140,55 +139,6 @@ async fn nats_is_available_while_any_server_is_up() {
     }
 }
 
-/// A NATS key (nkey). The first letter of the public key gives its type.
-struct Key(Ed25519KeyPair, [u8; 32], u8);
-
-impl Key {
-    fn new(letter: u8, seed: u8) -> Self {
-        Self(Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap(), [seed; 32], letter)
-    }
-
-    fn public(&self) -> String {
-        encoded([&[self.2 << 3], self.0.public_key().as_ref()].concat())
-    }
-
-    fn seed(&self) -> String {
-        encoded([&[(18 << 3) | (self.2 >> 2), (self.2 & 3) << 6][..], &self.1].concat())
-    }
-
-    fn jwt(&self, to: &Self, mut claims: Value) -> String {
-        (claims["iss"], claims["sub"]) = (self.public().into(), to.public().into());
-        (claims["jti"], claims["iat"]) = ("1".into(), now().into());
-        claims["nats"]["version"] = 2.into();
-        let part = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
-        let text =
-            format!("{}.{}", part(&json!({"typ": "JWT", "alg": "ed25519-nkey"})), part(&claims));
-        let signature = BASE64URL_NOPAD.encode(self.0.sign(text.as_bytes()).as_ref());
-        format!("{text}.{signature}")
-    }
-}
-
-/// Appends a CRC-16 and encodes as Base32.
-fn encoded(mut bytes: Vec<u8>) -> String {
-    let mut crc = 0_u16;
-    for byte in &bytes {
-        crc ^= u16::from(*byte) << 8;
-        for _ in 0..8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-        }
-    }
-    bytes.extend(crc.to_le_bytes());
-    BASE32_NOPAD.encode(&bytes)
-}
-
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
-}
-
-const OPERATOR: u8 = 14;
-const ACCOUNT: u8 = 0;
-const USER: u8 = 20;
-
 #[tokio::test(flavor = "multi_thread")]
 async fn nkey_authenticates_the_node() {
     let folder = tempfile::tempdir().unwrap();
@@ -207,16 +157,9 @@ async fn nkey_authenticates_the_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_credentials_file_is_replaced_without_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let (operator, account, user) =
-        (Key::new(OPERATOR, 1), Key::new(ACCOUNT, 2), Key::new(USER, 3));
-    let limits = json!({"subs": -1, "data": -1, "payload": -1, "imports": -1, "exports": -1,
-        "wildcards": true, "conn": -1, "leaf": -1});
-    let text = format!(
-        "operator: {}\nresolver: MEMORY\nresolver_preload: {{ {}: {} }}\n",
-        operator.jwt(&operator, json!({"name": "o", "nats": {"type": "operator"}})),
-        account.public(),
-        operator.jwt(&account, json!({"name": "a", "nats": {"type": "account", "limits": limits}})),
-    );
+    let account = Key::new(ACCOUNT, 2);
+    let user = Key::new(USER, 3);
+    let text = operator_config(&account);
     let config = folder.path().join("nats.conf");
     std::fs::write(&config, text).unwrap();
     let server = NatsServer::start_with(&["-c", config.to_str().unwrap()]);
