@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_base::text;
+use cmtp_base::{text, tls};
 use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::http::{ApiName, McpEndpoint};
 use cmtp_codec::inline;
@@ -16,7 +16,6 @@ use cmtp_spec::limits;
 use parking_lot::Mutex;
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
-use rustls::RootCertStore;
 use tokio::time::timeout;
 
 use crate::home::Home;
@@ -361,14 +360,12 @@ fn check_pin(url: &HttpsUrl, shown: Pin, options: &HttpsOptions) -> Result<(), H
 }
 
 fn new_client(url: &HttpsUrl) -> Result<Client, HttpsError> {
-    // The library fails if one root is invalid, and reads SSL_CERT_FILE only on some systems.
-    let roots = match url.0.scheme() {
-        "https" => rustls_native_certs::load_native_certs().certs,
-        _ => Vec::new(),
-    };
-    let valid = roots.iter().filter(|it| RootCertStore::empty().add((*it).clone()).is_ok());
+    let roots = if url.0.scheme() == "https" { tls::system_roots() } else { Vec::new() };
+    let tls = tls::client(roots).map_err(|error| HttpsError::Usage(error.to_string()))?;
+    let mut tls = tls.with_no_client_auth();
+    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
     let builder = Client::builder()
-        .tls_certs_only(valid.filter_map(|it| reqwest::Certificate::from_der(it).ok()))
+        .tls_backend_preconfigured(tls)
         .user_agent(USER_AGENT)
         .redirect(reqwest::redirect::Policy::none())
         // [INL-8] The listener gives each request a new ID, so it would run a write twice.

@@ -59,9 +59,9 @@ impl TlsSettings {
     }
 
     pub(crate) fn read(&self) -> Result<TlsFiles, HttpRouteError> {
-        let trusted = self.ca.as_deref().map(|ca| pem::certificates(ca, pem::read));
+        let trusted = self.ca.as_deref().map(|ca| pem::trusted(ca, pem::read));
         let client = self.cert.as_deref().zip(self.key.as_deref());
-        let client = client.map(|(chain, key)| pem::certified_key(chain, key, pem::read));
+        let client = client.map(|(chain, key)| pem::client_key(chain, key, pem::read));
         Ok(TlsFiles { trusted: trusted.transpose()?, client: client.transpose()? })
     }
 }

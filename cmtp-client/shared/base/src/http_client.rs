@@ -1,13 +1,20 @@
 //! Blocking HTTP clients for witnesses, logs, identity providers and DID documents.
 
+mod connector;
+
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use rustls::pki_types::CertificateDer;
 use ureq::Agent;
+use ureq::config::Config;
 use ureq::http::header::{HeaderMap, RETRY_AFTER};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 
-use crate::clock;
+use self::connector::TlsConnector;
+use crate::{clock, tls};
 
 /// The options of a blocking HTTP client. None has a default, so that each caller decides.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +47,15 @@ impl HttpClientOptions<'_> {
         if self.uses_tls {
             config = config.tls_config(system_tls());
         }
-        config.build().into()
+        http_agent(config.build())
     }
+}
+
+/// Builds a client that verifies servers as all outgoing connections do. Of the TLS settings in
+/// `config`, it uses only the roots.
+pub fn http_agent(config: Config) -> Agent {
+    let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+    Agent::with_parts(config, tcp.chain(TlsConnector::default()), DefaultResolver::default())
 }
 
 /// Returns the pause that a response asks for.
@@ -58,7 +72,11 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 /// Returns a TLS configuration that trusts the system's root certificates, or those in
 /// `SSL_CERT_FILE`.
 pub fn system_tls() -> TlsConfig {
-    let roots = rustls_native_certs::load_native_certs().certs;
+    tls_trusting(&tls::system_roots())
+}
+
+/// Returns a TLS configuration that trusts `roots`.
+pub fn tls_trusting(roots: &[CertificateDer<'_>]) -> TlsConfig {
     let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
     TlsConfig::builder()
         .root_certs(RootCerts::Specific(Arc::new(roots)))

@@ -29,10 +29,16 @@ mod proxy;
 #[cfg(feature = "quic")]
 mod stream_type;
 pub mod text;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod tls;
 mod urls;
 
 #[cfg(feature = "http")]
 pub use crate::http_client::{HttpClientOptions, retry_after, system_tls};
+#[cfg(feature = "http")]
+#[doc(hidden)]
+pub use crate::http_client::{http_agent, tls_trusting};
 pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[doc(hidden)]

@@ -154,12 +154,6 @@ fn explain_certificate(error: &CertificateError) -> String {
              SSL_CERT_FILE to a PEM file with its certificate"
                 .to_owned()
         }
-        // The error's type belongs to webpki, which is not a direct dependency.
-        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "the server's certificate is that of an authority (CA:TRUE), which is rejected even in \
-             SSL_CERT_FILE; ask its operator for one with basicConstraints=CA:FALSE"
-                .to_owned()
-        }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "the server's certificate does not have this domain in its subjectAltName; check the \
              domain"

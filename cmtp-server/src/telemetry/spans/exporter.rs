@@ -1,14 +1,13 @@
 //! The connection to a collector, with OTLP over HTTP.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cmtp_base::pem::{self, CertificateError, ReadFile};
-use cmtp_base::system_tls;
+use cmtp_base::{http_agent, system_tls, tls_trusting};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
     ExporterBuildError, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT, Protocol, WithExportConfig,
@@ -17,10 +16,9 @@ use opentelemetry_otlp::{
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
-use rustls::crypto::aws_lc_rs::default_provider;
 use ureq::Agent;
 use ureq::http::{Request, Response, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::tls::TlsConfig;
 
 use crate::proxy::optional_proxy;
 use crate::telemetry::variables::variable;
@@ -72,7 +70,7 @@ impl Exporter {
             Some("https") => config.tls_config(tls(read)?),
             _ => return Err(SettingError::Endpoint),
         };
-        let agent = config.build().into();
+        let agent = http_agent(config.build());
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_http()
             .with_protocol(Protocol::HttpBinary)
@@ -139,12 +137,7 @@ fn setting(name: &str) -> Option<String> {
 /// Trusts the certificates of the setting, or else the system's.
 fn tls(read: ReadFile) -> Result<TlsConfig, CertificateError> {
     let Some(file) = setting("CERTIFICATE") else { return Ok(system_tls()) };
-    let roots = pem::certificates(Path::new(&file), read)?;
-    let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::Specific(Arc::new(roots)))
-        .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
-        .build())
+    Ok(tls_trusting(&pem::trusted(Path::new(&file), read)?))
 }
 
 /// Maximum bytes of a collector's response, as in the exporter's own clients.

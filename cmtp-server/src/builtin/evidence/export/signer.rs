@@ -40,10 +40,9 @@ impl Signer {
                 let certified = pem::certified_key(&settings.cert, key, pem::read)?;
                 (certified.cert, Key::File(certified.key))
             }
-            None => (
-                pem::certificates(&settings.cert, pem::read)?,
-                Key::Command(settings.command.clone()),
-            ),
+            None => {
+                (pem::chain(&settings.cert, pem::read)?, Key::Command(settings.command.clone()))
+            }
         };
         let chain =
             chain.iter().map(|der| Certificate::from_der(der)).collect::<Result<Vec<_>, _>>();
