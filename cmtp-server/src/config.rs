@@ -357,15 +357,19 @@ impl Config {
 
     /// Resolves relative paths against `folder` if they do not exist in the working directory.
     fn find_files_in(&mut self, folder: &Path) {
+        let beside =
+            |path: &Path| Some(folder.join(path)).filter(|it| !path.exists() && it.exists());
         for path in self.files() {
-            let beside = folder.join(&*path);
-            if !path.exists() && beside.exists() {
-                *path = beside;
+            if let Some(found) = beside(path) {
+                *path = found;
             }
+        }
+        if let Bus::Nats(url) = &mut self.bus {
+            url.relocate_files(beside);
         }
     }
 
-    /// Lists the files that the settings name, except the data and the policies.
+    /// Lists the files that the settings name, except the data, the policies and those of `bus`.
     pub(crate) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let of_routes =
             self.routes.iter_mut().filter_map(|route| Some(route.to.http_mut()?.files()));

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
 use data_encoding::BASE64;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -26,16 +27,28 @@ pub struct Website {
 impl Website {
     /// Starts a server that runs until the process exits.
     pub fn start() -> Self {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+        Self::start_as(IsCa::NoCa)
+    }
+
+    /// Like [`Website::start`], but the certificate has `CA:TRUE`, as from `openssl req -x509`.
+    pub fn with_authority_as_server() -> Self {
+        Self::start_as(IsCa::Ca(BasicConstraints::Unconstrained))
+    }
+
+    fn start_as(is_ca: IsCa) -> Self {
+        let key = KeyPair::generate().unwrap();
+        let mut fields = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        fields.is_ca = is_ca;
+        let certificate = fields.self_signed(&key).unwrap();
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key.into())
+            .with_single_cert(vec![certificate.der().clone()], key.into())
             .unwrap();
         let (listener, config) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(config));
-        let body = BASE64.encode(made.cert.der());
+        let body = BASE64.encode(certificate.der());
         let site = Self {
             port: listener.local_addr().unwrap().port(),
             authority: format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"),

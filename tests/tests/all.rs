@@ -77,6 +77,7 @@ mod state;
 mod tamper;
 mod teams;
 mod terminal;
+mod tls_files;
 mod unlock;
 mod users;
 mod verdicts;

@@ -1,21 +1,23 @@
-//! NATS credentials. Files are read again for each connection, so replacing one needs no restart.
+//! NATS credentials: a password, a token, a user key or a JWT.
 
 use std::path::Path;
-use std::{fs, io};
 
-use async_nats::{Auth, AuthError};
+use async_nats::Auth;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
-use data_encoding::BASE32_NOPAD;
+use cmtp_base::pem::FILE_MAX;
+use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
+use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::url::{Login, ParsedUrl};
+use crate::files::{self, FileError};
+use crate::url::{Login, ParsedUrl};
 
 /// A NATS user key (nkey).
 struct UserKey(Ed25519KeyPair);
 
 impl ParsedUrl {
     /// Builds the credentials for a connection, signing the server's `nonce` if there is a key.
-    pub(super) fn credentials(&self, nonce: &[u8]) -> Result<Auth, CredentialsError> {
+    pub(super) fn credentials(&self, nonce: &[u8]) -> Result<Auth, FileError> {
         let mut auth = Auth::new();
         match &self.login {
             Login::None => {}
@@ -25,46 +27,30 @@ impl ParsedUrl {
             Login::Token(token) => auth.token = Some(token.clone()),
         }
         if let Some(path) = &self.nkey {
-            let key = UserKey::find_in(&read("nkey", path)?, path)?;
+            let key = UserKey::find_in(&read("nkey", path)?);
+            let key = key.ok_or_else(|| FileError::NoSeed { path: path.clone() })?;
             auth.signature = Some(key.sign(nonce));
             auth.nkey = Some(key.public());
         }
         if let Some(path) = &self.creds {
             let text = read("creds", path)?;
-            let jwt = words(&text).find(|word| word.starts_with("eyJ"));
-            let no_jwt = || CredentialsError::NoJwt { path: path.display().to_string() };
-            auth.jwt = Some(jwt.ok_or_else(no_jwt)?.to_owned());
-            auth.signature = Some(UserKey::find_in(&text, path)?.sign(nonce));
+            let jwt = text.split_whitespace().find(|word| word.starts_with("eyJ"));
+            let jwt = jwt.ok_or_else(|| FileError::NoJwt { path: path.clone() })?;
+            match UserKey::find_in(&text) {
+                Some(key) => auth.signature = Some(key.sign(nonce)),
+                None if is_bearer(jwt) => {}
+                None => return Err(FileError::NoCredsSeed { path: path.clone() }),
+            }
+            auth.jwt = Some(jwt.to_owned());
         }
         Ok(auth)
-    }
-
-    /// Checks the credential and TLS files before connecting, so that an error can name the file.
-    pub(super) fn check_files(&self) -> Result<(), CredentialsError> {
-        self.credentials(&[])?;
-        let certificate = self.certificate.as_ref();
-        let files = [
-            ("ca", self.ca.as_ref(), "CERTIFICATE"),
-            ("cert", certificate.map(|(cert, _)| cert), "CERTIFICATE"),
-            ("key", certificate.map(|(_, key)| key), "PRIVATE KEY"),
-        ];
-        for (option, path, what) in files {
-            let Some(path) = path else { continue };
-            let text = read(option, path)?;
-            if !text.lines().any(|line| line.contains("-----BEGIN ") && line.contains(what)) {
-                let path = path.display().to_string();
-                return Err(CredentialsError::NoPem { option, path, what });
-            }
-        }
-        Ok(())
     }
 }
 
 impl UserKey {
-    fn find_in(text: &str, path: &Path) -> Result<Self, CredentialsError> {
-        let seed = words(text).find(|word| word.starts_with("SU") && word.len() == SEED_LENGTH);
-        seed.and_then(Self::from_seed)
-            .ok_or_else(|| CredentialsError::NoSeed { path: path.display().to_string() })
+    fn find_in(text: &str) -> Option<Self> {
+        let is_seed = |word: &&str| word.starts_with("SU") && word.len() == SEED_LENGTH;
+        text.split_whitespace().find(is_seed).and_then(Self::from_seed)
     }
 
     /// Decodes a seed: Base32 of a two-byte type prefix, 32 key bytes and a CRC-16.
@@ -89,17 +75,16 @@ impl UserKey {
     }
 }
 
-/// Splits a file into words, ignoring a byte-order mark and any whitespace.
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.trim_start_matches('\u{feff}').split_whitespace()
+/// Whether a user JWT says that a server needs no signature with it.
+fn is_bearer(jwt: &str) -> bool {
+    let claims = jwt.split('.').nth(1).and_then(|it| BASE64URL_NOPAD.decode(it.as_bytes()).ok());
+    let claims = claims.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
+    claims.is_some_and(|it| it["nats"]["bearer_token"] == true)
 }
 
-fn read(option: &'static str, path: &Path) -> Result<Zeroizing<String>, CredentialsError> {
-    fs::read_to_string(path).map(Zeroizing::new).map_err(|source| CredentialsError::File {
-        option,
-        path: path.display().to_string(),
-        source,
-    })
+fn read(option: &'static str, path: &Path) -> Result<Zeroizing<String>, FileError> {
+    let text = files::read(&files::expand(option, path)?, FILE_MAX);
+    text.map(Zeroizing::new).map_err(|error| FileError::Read { option, error })
 }
 
 /// CRC-16/XMODEM.
@@ -111,25 +96,6 @@ fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
-/// An unusable credential or TLS file.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CredentialsError {
-    #[error("{option}={path}: {source}")]
-    File { option: &'static str, path: String, source: io::Error },
-    #[error("creds={path} has no user JWT; use the file from nsc or from the NATS operator")]
-    NoJwt { path: String },
-    #[error("{path} has no valid user seed (SU…); check the file for typos")]
-    NoSeed { path: String },
-    #[error("{option}={path} has no {what}; expected PEM")]
-    NoPem { option: &'static str, path: String, what: &'static str },
-}
-
-impl From<CredentialsError> for AuthError {
-    fn from(error: CredentialsError) -> Self {
-        Self::new(error)
-    }
-}
-
 /// Type prefix of a user's public key. It makes the Base32 form start with `U`.
 const USER: u8 = 20 << 3;
 /// Length of a seed, in characters.
@@ -138,6 +104,8 @@ const SEED_LENGTH: usize = 58;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Generated by `nk -gen user -pubout`.
@@ -187,6 +155,6 @@ mod tests {
         fs::write(&path, lines).unwrap();
         let url = format!("nats://a?ca={}", path.display());
         let error = ParsedUrl::parse(&url).unwrap().check_files().unwrap_err().to_string();
-        assert!(error.contains("has no CERTIFICATE"), "{error}");
+        assert!(error.contains("no certificate in it"), "{error}");
     }
 }

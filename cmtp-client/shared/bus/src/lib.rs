@@ -2,8 +2,11 @@
 //! `cmtp-spec/spec/11-nats.md`.
 
 mod credentials;
+mod files;
+mod hint;
 mod sealing;
 mod server;
+mod tls;
 mod url;
 
 use std::future::ready;
@@ -15,15 +18,16 @@ use async_nats::{AuthError, Client, ConnectError, ConnectErrorKind, ConnectOptio
 use aws_lc_rs::rand;
 use data_encoding::HEXLOWER;
 
+use self::hint::with_hint;
 pub use self::sealing::{OpenedKeys, SealError, SealingKey, seal_keys};
 pub use self::server::BusServer;
+use self::url::ParsedUrl;
 pub use self::url::{BusUrl, BusUrlError, without_credentials};
-use self::url::{ParsedUrl, has_encoded_login};
 
 /// Connects to NATS. `url` has the syntax of [`BusUrl`], and `name` is the client name that the
 /// server's operator sees.
 ///
-/// The client reconnects automatically and rereads its credentials each time. A connection that
+/// The client reconnects automatically and rereads the URL's files each time. A connection that
 /// used TLS never falls back to plain text. Replies use a random [`inbox_prefix`].
 ///
 /// # Errors
@@ -43,49 +47,53 @@ pub async fn connect_with(
     complete: impl Fn(ConnectOptions) -> ConnectOptions,
 ) -> Result<Client, ConnectError> {
     let parsed = parse_checked(url)?;
-    let (servers, is_tls) = (parsed.servers.clone(), parsed.is_tls);
-    let options = complete(parsed.into_options());
-    connect_boxed(url, servers, is_tls, options).await
+    let options = complete(parsed.options());
+    connect_boxed(&parsed, &parsed.servers, parsed.is_tls, options).await
 }
 
 /// Parses a URL, and checks the files that it names.
-fn parse_checked(url: &str) -> Result<ParsedUrl, ConnectError> {
+fn parse_checked(url: &str) -> Result<Arc<ParsedUrl>, ConnectError> {
     let parsed = ParsedUrl::parse(url)
         .map_err(|error| ConnectError::with_source(ConnectErrorKind::ServerParse, error))?;
-    parsed.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
-    Ok(parsed)
+    parsed
+        .check_files()
+        .map_err(|error| ConnectError::with_source(ConnectErrorKind::Configuration, error))?;
+    Ok(Arc::new(parsed))
 }
 
 #[inline(never)]
-fn connect_boxed(
-    url: &str,
-    servers: Vec<ServerAddr>,
+fn connect_boxed<'a>(
+    url: &'a Arc<ParsedUrl>,
+    servers: &'a [ServerAddr],
     is_tls: bool,
     options: ConnectOptions,
-) -> Pin<Box<dyn Future<Output = Result<Client, ConnectError>> + Send + '_>> {
-    Box::pin(connect_to(url, servers, is_tls, options))
+) -> Pin<Box<dyn Future<Output = Result<Client, ConnectError>> + Send + 'a>> {
+    Box::pin(async move {
+        connect_to(url, servers, is_tls, options).await.map_err(|error| with_hint(error, url))
+    })
 }
 
 async fn connect_to(
-    url: &str,
-    servers: Vec<ServerAddr>,
+    url: &Arc<ParsedUrl>,
+    servers: &[ServerAddr],
     is_tls: bool,
     options: ConnectOptions,
 ) -> Result<Client, ConnectError> {
-    let client = options.clone().connect(&servers).await.map_err(|error| match error.kind() {
-        kind @ ConnectErrorKind::AuthorizationViolation if has_encoded_login(url) => {
-            let hint = "the password was percent-decoded; if it has a literal %, percent-encode that as %25";
-            ConnectError::with_source(kind, hint)
+    // The library requires TLS once it has our TLS configuration, so it gets that only if the URL
+    // or the server requires TLS.
+    if !is_tls {
+        match options.clone().connect(servers).await {
+            Ok(client) if !client.server_info().tls_required => return Ok(client),
+            Err(error) if cmtp_base::tls::cause(&error).is_none() => return Err(error),
+            // This server requires TLS. Require it too, or a reconnect to another server could
+            // send the password in plain text.
+            _ => {}
         }
-        _ => error,
-    })?;
-    if is_tls || !client.server_info().tls_required {
-        return Ok(client);
     }
-    // This server requires TLS. Require it too, or a reconnect to another server could send the
-    // password in plain text.
-    drop(client);
-    options.require_tls(true).connect(servers).await
+    let tls = url
+        .tls_config()
+        .map_err(|error| ConnectError::with_source(ConnectErrorKind::Tls, error))?;
+    options.require_tls(true).tls_client_config(tls).connect(servers).await
 }
 
 /// Generates an unguessable prefix for the reply subjects of one connection.
@@ -101,20 +109,14 @@ pub fn inbox_prefix(url: &str) -> String {
 }
 
 impl ParsedUrl {
-    fn into_options(self) -> ConnectOptions {
-        let parsed = Arc::new(self);
-        let for_callback = Arc::clone(&parsed);
-        let mut options = ConnectOptions::with_auth_callback(move |nonce| {
-            ready(for_callback.credentials(&nonce).map_err(AuthError::from))
+    /// Returns the options of a connection, without its TLS configuration.
+    fn options(self: &Arc<Self>) -> ConnectOptions {
+        let url = Arc::clone(self);
+        let options = ConnectOptions::with_auth_callback(move |nonce| {
+            ready(url.credentials(&nonce).map_err(AuthError::new))
         });
-        options = options.connection_timeout(CONNECT_TIMEOUT).require_tls(parsed.is_tls);
-        if let Some(ca) = &parsed.ca {
-            options = options.add_root_certificates(ca.clone());
-        }
-        if let Some((certificate, key)) = &parsed.certificate {
-            options = options.add_client_certificate(certificate.clone(), key.clone());
-        }
-        if parsed.is_tls_first { options.tls_first() } else { options }
+        let options = options.connection_timeout(CONNECT_TIMEOUT);
+        if self.is_tls_first { options.tls_first() } else { options }
     }
 }
 

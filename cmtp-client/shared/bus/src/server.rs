@@ -1,6 +1,7 @@
 //! Single NATS servers, for a caller that chooses among them itself.
 
 use std::net::IpAddr;
+use std::slice;
 
 use async_nats::{Client, ConnectError, ConnectOptions, ServerAddr, ServerInfo};
 
@@ -63,11 +64,12 @@ impl BusServer {
         url: &BusUrl,
         complete: impl FnOnce(ConnectOptions) -> ConnectOptions,
     ) -> Result<Client, ConnectError> {
-        let mut options = parse_checked(url.reveal())?.into_options().ignore_discovered_servers();
+        let url = parse_checked(url.reveal())?;
+        let mut options = url.options().ignore_discovered_servers();
         if let Some(name) = &self.tls_name {
-            options = options.require_tls(true).tls_server_name(name);
+            options = options.tls_server_name(name);
         }
-        let servers = vec![self.address.clone()];
-        connect_boxed(url.reveal(), servers, self.requires_tls(), complete(options)).await
+        let is_tls = url.is_tls || self.requires_tls();
+        connect_boxed(&url, slice::from_ref(&self.address), is_tls, complete(options)).await
     }
 }

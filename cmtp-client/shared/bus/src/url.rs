@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use async_nats::ServerAddr;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// A NATS URL with servers, credentials and options.
 ///
@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 /// - `user:password@` or `token@` may precede a host. A password or token is percent-decoded, but
 ///   `/`, `#`, `?` and `@` may also be written literally.
 /// - Options follow a `?`: the files `creds`, `nkey`, `ca`, `cert` and `key`, the reply prefix
-///   `inbox`, and `tls=first`.
+///   `inbox`, and `tls=first`. A path may start with `~`.
 ///
 /// `Display` and `Debug` omit the credentials and options. Only [`BusUrl::reveal`] returns them.
 ///
@@ -35,6 +35,8 @@ pub(super) struct ParsedUrl {
     /// Server addresses, without user information.
     pub(super) servers: Vec<ServerAddr>,
     pub(super) login: Login,
+    /// Whether percent-decoding has changed the credentials.
+    pub(super) has_encoded_login: bool,
     pub(super) creds: Option<PathBuf>,
     pub(super) nkey: Option<PathBuf>,
     pub(super) ca: Option<PathBuf>,
@@ -61,6 +63,22 @@ impl BusUrl {
     /// Returns the URL with its credentials. Use it only to connect, and never log or store it.
     pub fn reveal(&self) -> &str {
         &self.0
+    }
+
+    /// Replaces the path of each file for which `find` returns another.
+    #[doc(hidden)]
+    pub fn relocate_files(&mut self, find: impl Fn(&Path) -> Option<PathBuf>) {
+        let (servers, options) = split_options(&self.0);
+        if options.is_empty() {
+            return;
+        }
+        let relocated = |option: &str| {
+            let (name, value) = option.split_once('=').filter(|(name, _)| FILES.contains(name))?;
+            let path = find(Path::new(&decoded(value)))?;
+            Some(format!("{name}={}", utf8_percent_encode(path.to_str()?, NON_ALPHANUMERIC)))
+        };
+        let options = options.split('&').map(|it| relocated(it).unwrap_or_else(|| it.to_owned()));
+        self.0 = format!("{servers}?{}", Vec::from_iter(options).join("&"));
     }
 
     /// Returns whether all servers are on this machine, and the URL has no credentials.
@@ -100,6 +118,7 @@ impl ParsedUrl {
         let mut parsed = Self {
             servers: addresses,
             login: logins.pop_first().unwrap_or_default(),
+            has_encoded_login: has_encoded_login(servers),
             creds: None,
             nkey: None,
             ca: None,
@@ -274,9 +293,9 @@ fn read_server(server: &str) -> Result<(ServerAddr, Login), BusUrlError> {
     Ok((address, login))
 }
 
-/// Whether percent-decoding changes the credentials of a URL.
-pub(super) fn has_encoded_login(url: &str) -> bool {
-    let mut logins = split(split_options(url).0).into_iter().map(|server| split_login(server).1);
+/// Whether percent-decoding changes the credentials in a server list.
+fn has_encoded_login(servers: &str) -> bool {
+    let mut logins = split(servers).into_iter().map(|server| split_login(server).1);
     logins.any(|login| decoded(login) != login)
 }
 
@@ -334,6 +353,9 @@ impl BusUrlError {
         Self::Option { option: if is_name { name } else { "…" }.to_owned() }
     }
 }
+
+/// The options that name a file.
+const FILES: [&str; 5] = ["creds", "nkey", "ca", "cert", "key"];
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

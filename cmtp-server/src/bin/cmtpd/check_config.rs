@@ -1,9 +1,11 @@
 //! `cmtpd check-config`.
 
+use std::error::Error;
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
+use cmtp_bus::BusServer;
 use cmtp_client::policy::Policies;
 use cmtp_server::https::Https;
 use cmtp_server::{
@@ -47,6 +49,7 @@ impl CheckConfig {
             .check()
             .map_err(anyhow::Error::from)
             .and_then(|()| Ok(check_routes(&config)?))
+            .and_then(|()| check_bus(&config))
             .and_then(|()| check_issuers(&config))
             .and_then(|()| check_certificate(&config))
             .and_then(|()| Ok(config.export.iter().try_for_each(|it| it.check_files())?))
@@ -105,6 +108,16 @@ fn check_routes(config: &Config) -> Result<(), NodeError> {
     }
     if config.audit.stream && config.bus == Bus::Local {
         note(NodeError::NoBusForAudit);
+    }
+    Ok(())
+}
+
+/// Checks the credential and TLS files of the NATS URL.
+fn check_bus(config: &Config) -> anyhow::Result<()> {
+    if let Bus::Nats(url) = &config.bus
+        && let Err(error) = BusServer::all_in(url)
+    {
+        bail!("bus: {}", error.source().unwrap_or(&error));
     }
     Ok(())
 }

@@ -86,7 +86,7 @@ impl BridgeArgs {
     async fn connect(&self) -> Result<Context, Stopped> {
         let url: BusUrl = self.bus.parse().context("--bus")?;
         let client = bus::connect(url.reveal(), "cmtp jetstream").await;
-        let client = client.with_context(|| format!("no NATS server at {url}"));
+        let client = client.with_context(|| format!("can't connect to NATS at {url}"));
         let client = client.map_err(|it| Stopped::Failed(Failure::no_node(it)))?;
         Ok(match &self.domain {
             Some(domain) => jetstream::with_domain(client, domain),

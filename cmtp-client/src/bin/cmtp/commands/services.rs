@@ -105,7 +105,8 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
         discover(url, "$SRV.INFO", wait, &problems),
         discover(url, "$SRV.STATS", wait, &problems),
     );
-    let (pings, infos, stats) = result.with_context(|| format!("no NATS server at {url}"))?;
+    let (pings, infos, stats) =
+        result.with_context(|| format!("can't connect to NATS at {url}"))?;
     let problems = std::mem::take(&mut *problems.0.lock());
     let problems = problems.into_iter().collect::<Vec<_>>().join("; ");
     if !problems.is_empty() && pings.is_empty() && infos.is_empty() && stats.is_empty() {
