@@ -10,5 +10,4 @@ pub(crate) mod group;
 pub(crate) mod names;
 pub(crate) mod peers;
 pub(crate) mod state;
-pub(crate) mod unrouted;
 pub(crate) mod watch;

@@ -120,7 +120,6 @@ pub use crate::api::group::{Delivery, Group, Member};
 pub use crate::api::names::{NameAction, NameError};
 pub use crate::api::peers::{ListedPeer, PeerLookupError};
 pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
-pub use crate::api::unrouted::unrouted_warning;
 pub use crate::api::watch::{RemovalCause, Update, Watch, Watched};
 pub use crate::connection::Connection;
 pub use crate::connection::channel::{Channel, ChannelError};

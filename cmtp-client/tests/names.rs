@@ -16,8 +16,8 @@ use cmtp_client::{
     SavedFile, Settings, Standing, State, StateError, Status, StreamTypeError, Streaming, Style,
     TlsError, Token, TokenError, Trust, TrustedBy, Untrusted, Unverified, Update, UrlError,
     Verdict, Watch, Watched, fit, hold_records, json, outside_nonce, page, printable,
-    read_stream_type, salvage, tree, unrouted_warning, untrusted_tree, walk, walk_html,
-    without_password, write_whole,
+    read_stream_type, salvage, tree, untrusted_tree, walk, walk_html, without_password,
+    write_whole,
 };
 #[cfg(feature = "keyring")]
 use cmtp_client::{

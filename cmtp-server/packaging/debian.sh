@@ -46,8 +46,6 @@ add_node() {
     "$binaries/cmtpd" init "$1/etc/cmtpd/cmtpd.toml" 2>"$work/log" || fail "$(cat "$work/log")"
     # So that --config is all that commands have to be told.
     sed -i 's/^#data = /data = /' "$1/etc/cmtpd/cmtpd.toml"
-    # An upgrade replaces an unchanged configuration file, and must not confine a node's State.
-    sed -i 's/^prefixes = /#&/' "$1/etc/cmtpd/cmtpd.toml"
     chmod 644 "$1/etc/cmtpd/cmtpd.toml"
 }
 

@@ -26,6 +26,7 @@ use crate::config::{
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::routes::local::{BuiltIns, Local};
+use crate::routes::misrouted::NewKeys;
 use crate::service::Services;
 use crate::service::adapter::Adapter;
 use crate::service::input::DuplexKind;
@@ -65,9 +66,8 @@ pub(crate) struct Route {
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
     about: Option<String>,
-    /// For the default route to State: the allowed first elements of new keys, besides addresses.
-    /// `None` allows any.
-    prefixes: Option<Vec<String>>,
+    /// Applies only to a route to State.
+    new_keys: NewKeys,
     /// Whether the route serves requests that a peer forwarded.
     accepts_peers: bool,
     /// The kinds of duplex call that continue if they are open.
@@ -98,7 +98,7 @@ impl Routes {
             // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
             let timeout =
                 if target == ERASE { limits::NOT_AFTER_MAX } else { limits::SERVICE_DEADLINE };
-            let prefixes = config.state.prefixes.clone().filter(|_| service.role == Role::State);
+            let new_keys = config.state.prefixes.clone().map_or(NewKeys::Marked, NewKeys::Listed);
             Ok(Route {
                 pattern,
                 serves_writes,
@@ -108,7 +108,7 @@ impl Routes {
                 timeout: Duration::from_secs(timeout),
                 journal,
                 about: None,
-                prefixes,
+                new_keys,
                 accepts_peers: true,
                 duplex: Vec::new(),
                 gateway: None,
@@ -360,7 +360,7 @@ impl Route {
             timeout: route.timeout,
             journal: route.journal.unwrap_or(config.journal.mode),
             about: route.about.clone(),
-            prefixes: None,
+            new_keys: NewKeys::All,
             accepts_peers: route.accepts_peers(),
             gateway: describe(route, config, keys).map(Arc::new),
             duplex: DuplexKind::of(route),

@@ -147,7 +147,7 @@ async fn reader_sees_every_index_once_across_kills() {
     let load = Arc::new(Load::default());
     let caller = Arc::new(Caller::new(&node));
     let write = |slot| {
-        let target = format!("0xSW:box:{slot}");
+        let target = format!("0xSW:0x001:box:{slot}");
         tokio::spawn(Arc::clone(&load).write(Arc::clone(&caller), target, slot))
     };
     let slots: Vec<_> = (0..SLOTS).map(write).collect();
@@ -451,7 +451,7 @@ impl Lines {
 
 /// Writes `body` and returns the index of its entry.
 async fn write(caller: &Caller, connection: &Connection, body: &str) -> u64 {
-    let request = caller.write(connection, "0xSW:box:one", body);
+    let request = caller.write(connection, "0xSW:0x001:box:one", body);
     let answer = connection.send(&request).await.unwrap();
     assert!(answer.is_success());
     Receipt::of(&answer).index

@@ -21,7 +21,7 @@ async fn acknowledged_writes_survive_kill_9_and_run_once() {
     let slots: Vec<_> = (0..SLOTS)
         .map(|slot| {
             // One request in four goes over NATS, so its effect is outside the node.
-            let family = if slot % 4 == 0 { "orders" } else { "crash" };
+            let family = if slot % 4 == 0 { "orders" } else { "0x001" };
             let target = format!("0xSW:{family}:{slot}");
             tokio::spawn(Arc::clone(&load).write(Arc::clone(&caller), target, slot))
         })

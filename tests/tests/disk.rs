@@ -28,7 +28,7 @@ fn health(port: u16) -> String {
 
 fn write_on(load: &Arc<Load>, caller: &Arc<Caller>) -> Vec<tokio::task::JoinHandle<()>> {
     let write = |slot| {
-        let target = format!("0xSW:disk:{slot}");
+        let target = format!("0xSW:0x001:{slot}");
         tokio::spawn(Arc::clone(load).write(Arc::clone(caller), target, slot))
     };
     (0..8).map(write).collect()
@@ -117,7 +117,7 @@ async fn a_full_disk_rejects_requests_until_space_is_freed() {
     let mut answers = Vec::new();
     let refused = loop {
         let body = format!("{} {}", answers.len(), "x".repeat(20_000));
-        let request = caller.write(&connection, "0xSW:disk:full", &body);
+        let request = caller.write(&connection, "0xSW:0x001:full", &body);
         let answer = caller.insist(&mut connection, &request).await;
         if !answer.is_success() {
             break (request, answer);
@@ -129,7 +129,7 @@ async fn a_full_disk_rejects_requests_until_space_is_freed() {
     assert_eq!((answer.status(), answer.remedy()), (Status::STORAGE_FULL, Some("wait")));
     assert!(answer.retry_after().is_some());
     // Reads are rejected too: the node serves nothing that it can't record.
-    let target = cmtp_codec::Fqmn::parse("0xS:disk:full").unwrap();
+    let target = cmtp_codec::Fqmn::parse("0xS:0x001:full").unwrap();
     // [STT-9] The value is not stored again, so the request itself must be too large to fit.
     let read = cmtp_client::Request::new(target).body("x".repeat(21_000));
     let read = connection.call(read).await.unwrap();
@@ -273,7 +273,7 @@ async fn a_stalled_disk_is_reported_and_waited_for() {
     let caller = Caller::new(&node);
     let connection = caller.connect().await;
     let frozen = volume.freeze();
-    let write = caller.write(&connection, "0xSW:disk:slow", "blue");
+    let write = caller.write(&connection, "0xSW:0x001:slow", "blue");
     let answer = tokio::spawn(async move { connection.send(&write).await });
     let is_said = async || health(port).starts_with("the journal's disk has been stalled for ");
     until("the node says what it waits for", is_said).await;
@@ -298,7 +298,7 @@ async fn a_disk_failure_stops_the_node_and_nothing_is_acknowledged() {
     let connection = caller.connect().await;
     let mut answers = Vec::new();
     let lost = loop {
-        let request = caller.write(&connection, "0xSW:disk:failing", &answers.len().to_string());
+        let request = caller.write(&connection, "0xSW:0x001:failing", &answers.len().to_string());
         match connection.send(&request).await {
             Ok(answer) => answers.push(Receipt::of(&answer)),
             Err(error) => break error,

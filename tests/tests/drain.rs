@@ -17,7 +17,7 @@ async fn load_continues_across_restarts() {
     let mut receipts = Receipts::new(home.file("receipts.jsonl"));
     let mut bench = Command::new(binary("cmtp"));
     bench
-        .args(["bench", &node.url("0xSW:bench"), "--write", "--in-flight", "64", "--json"])
+        .args(["bench", &node.url("0xSW:0x001"), "--write", "--in-flight", "64", "--json"])
         .args(["--seconds", "1800", "--token", &token, "--pin", &node.did, "--receipts"])
         .arg(receipts.path())
         .env("CMTP_HOME", home.file("."))

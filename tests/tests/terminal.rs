@@ -160,7 +160,7 @@ async fn an_erasure_shows_its_progress_on_a_terminal_only() {
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
     for _ in 0..260 {
-        let request = caller.write(&connection, "0xSW:disk:color", "blue");
+        let request = caller.write(&connection, "0xSW:0x001:color", "blue");
         assert!(caller.insist(&mut connection, &request).await.is_success());
     }
     node.stop();

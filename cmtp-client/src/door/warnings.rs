@@ -1,20 +1,16 @@
-//! Warnings about writes that reached no service, dropped headers and the door's own token.
+//! Warnings about dropped and added headers, the clock and the door's own token.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cmtp_codec::Fqmn;
-use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_spec::{FieldIndex, Status, Step};
+use cmtp_spec::{Status, Step};
 use cmtp_view::printable;
 
-use crate::api::unrouted;
 use crate::door::error_log::without_keys;
 use crate::message::response::Answer;
 
-/// Warns in each response, and once per prefix or header in the log.
+/// Logs each warning once.
 #[derive(Debug)]
 pub(super) struct Warnings {
     log: fn(&str),
@@ -58,8 +54,7 @@ impl Warnings {
     pub(super) fn log_dropped(&self, names: &[String], advice: &str) {
         for name in names {
             let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-            // A prefix has no colon, so the two kinds of keys differ.
-            if logged.len() < LOGGED_MAX && logged.insert(format!("{name}:")) {
+            if logged.len() < LOGGED_MAX && logged.insert(format!("-{name}")) {
                 let name = without_keys(name);
                 (self.log)(&format!("the header {name} was not forwarded; {advice}"));
             }
@@ -70,32 +65,13 @@ impl Warnings {
     pub(super) fn log_added(&self, names: &[String]) {
         for name in names {
             let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-            if logged.len() < LOGGED_MAX && logged.insert(format!("{name}::")) {
+            if logged.len() < LOGGED_MAX && logged.insert(format!("+{name}")) {
                 (self.log)(&format!(
                     "a proxy adds the header {name} to requests, so the proofs have it too"
                 ));
             }
         }
     }
-
-    /// Warns if State stored a write to `target` that does not start with an address.
-    pub(super) fn add(&self, target: &Fqmn, answer: &Answer, headers: &mut HeaderMap) {
-        let is_stored = answer.is_success() && answer.number(FieldIndex::STATE_VERSION).is_some();
-        let forwarded = answer.replay().message.origin().and_then(ForwardedTarget::of);
-        let (place, target) =
-            forwarded.as_ref().map_or(("", target), |it| ("at the peer: ", &it.inner));
-        let Some(prefix) = unrouted::prefix(target).filter(|_| is_stored) else { return };
-        headers
-            .insert(WARNING, HeaderValue::from_static("stored in State; no service received it"));
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() < LOGGED_MAX
-            && logged.insert(prefix.to_owned())
-            && let Some(warning) = unrouted::unrouted_warning(target)
-        {
-            (self.log)(&format!("{place}{}", printable(&without_keys(&warning))));
-        }
-    }
 }
 
-const WARNING: HeaderName = HeaderName::from_static("cmtp-warning");
 const LOGGED_MAX: usize = 1000;

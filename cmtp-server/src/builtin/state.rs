@@ -79,10 +79,10 @@ impl State {
         self.values.forget(entry, key);
     }
 
-    fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
-        match is_batch(call.origin)? {
-            true => Ok(Box::new(Batch::read(self, call)?)),
-            false => Ok(Box::new(Put::read(self, call)?)),
+    fn command(&self, request: &Request<'_>) -> Result<Box<dyn Command>, Refusal> {
+        match is_batch(request.call.origin)? {
+            true => Ok(Box::new(Batch::read(self, request)?)),
+            false => Ok(Box::new(Put::read(self, request)?)),
         }
     }
 
@@ -130,12 +130,13 @@ impl State {
 }
 
 impl Planner for State {
-    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        let call = request.call;
         fields::check_unique(call.origin)?;
         check_whole(call.target, call.origin)?;
         fields::reject_http_fields(call.origin)?;
         Ok(match call.target.is_write() {
-            true => Plan::sequenced(self.command(call)),
+            true => Plan::sequenced(self.command(request)),
             false => Plan::stored(self),
         })
     }

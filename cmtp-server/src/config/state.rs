@@ -10,8 +10,8 @@ use crate::config::ConfigError;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct StateSettings {
-    /// The first elements that new keys may have, besides `0x…` addresses. `None` allows any target
-    /// that has no route.
+    /// The first elements that new keys may have, besides `0x…` addresses. `None` allows any, but only
+    /// in a request with `cmtp-expect: state`.
     pub prefixes: Option<Vec<String>>,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::{iter, slice};
 
-use cmtp_codec::{Field, Fqmn};
+use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_policy::{Decision, User};
 use cmtp_spec::binding;
 
@@ -49,12 +49,12 @@ impl Targets<'_> {
     }
 
     /// Authorizes the keys, the readings and the user of a request to `route`.
-    pub(super) fn authorize(&self, route: &Route) -> Result<(), Refusal> {
+    pub(super) fn authorize(&self, route: &Route, origin: &Layer) -> Result<(), Refusal> {
         let (access, routes) = (self.admitted.access(), &self.live.routes);
         // [STT-7] Each key of a batch MUST be authorized as if it were the target.
         for key in &self.needs.keys {
             access.check(key)?;
-            routes.check_key(key, |other| self.permits(other))?;
+            routes.check_key(key, origin, |other| self.permits(other))?;
         }
         let Some(readings) = &self.needs.readings else { return Ok(()) };
         self.judged().check_readings(route, readings)

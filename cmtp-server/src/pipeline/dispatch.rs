@@ -92,6 +92,7 @@ impl<'a> Exchange<'a, '_> {
             listener_client: self.listener_client,
             names: &live.names.configured,
             issuers: &live.issuers,
+            may_create: &|key| live.routes.may_create(key, origin),
         })?;
         // [DUP-1] Any other service would execute the call without its input.
         if is_duplex(origin) && plan.handling.duplex.zip(self.input).is_none() {

@@ -116,7 +116,7 @@ impl Exchange<'_, '_> {
             }
         };
         targets.needs = plan.needs;
-        if let Err(refusal) = targets.authorize(route) {
+        if let Err(refusal) = targets.authorize(route, self.response.origin) {
             return Box::pin(self.reject_unauthorized(&targets, refusal, claimed)).await;
         }
         // Unlike the other errors, a denied second target is reported in the serve layer.

@@ -7,6 +7,7 @@ use crate::builtin::state::is_below;
 use crate::config::read_spelling;
 use crate::refusal::Refusal;
 use crate::routes::{Route, Routes};
+use crate::service::fields::expects_state;
 use crate::service::plan::Role;
 
 impl Routes {
@@ -21,7 +22,7 @@ impl Routes {
         if !target.is_write() || !route.has_role(Role::State) || is_below(target, origin) {
             return Ok(());
         }
-        match misrouted(self, route, target, is_permitted) {
+        match misrouted(self, route, target, origin, is_permitted) {
             Some(refusal) => Err(refusal),
             None => Ok(()),
         }
@@ -31,6 +32,7 @@ impl Routes {
     pub(crate) fn check_key(
         &self,
         key: &Fqmn,
+        origin: &Layer,
         is_permitted: impl Fn(&Fqmn) -> bool,
     ) -> Result<(), Refusal> {
         let Some(route) = self.find(key).filter(|it| it.has_role(Role::State)) else {
@@ -38,69 +40,83 @@ impl Routes {
                 format!("{} is routed to a service; a batch can write only to State", key.target());
             return Err(Refusal::bad_request(detail));
         };
-        match misrouted(self, route, key, is_permitted) {
+        match misrouted(self, route, key, origin, is_permitted) {
             Some(refusal) => Err(refusal),
             None => Ok(()),
         }
     }
+
+    /// Whether the request `origin` may give a value to `key` if it has none.
+    pub(crate) fn may_create(&self, key: &Fqmn, origin: &Layer) -> bool {
+        word_of(key).is_none_or(|word| self.find(key).is_some_and(|it| it.takes(word, origin)))
+    }
 }
 
-/// Returns a rejection if a write to `route`, which leads to State, is probably a mistake.
+/// The new keys that a route to State accepts, besides those that start with an address.
+#[derive(Clone)]
+pub(super) enum NewKeys {
+    /// All keys of a configured route.
+    All,
+    /// The keys of requests with `cmtp-expect: state`.
+    Marked,
+    /// The keys that start with one of these words.
+    Listed(Vec<String>),
+}
+
+impl Route {
+    /// [STT-12] Whether a new key that starts with `word` is meant for State.
+    fn takes(&self, word: &str, origin: &Layer) -> bool {
+        match &self.new_keys {
+            NewKeys::All => true,
+            NewKeys::Marked => expects_state(origin),
+            NewKeys::Listed(words) => words.iter().any(|it| it == word),
+        }
+    }
+}
+
+/// Returns a rejection if a write to `route`, which leads to State, would create a key by mistake.
 ///
 /// That is the case if a service handles reads of the target, so that the value could never be
-/// read, or if the target is a misspelling of a service's.
-///
-/// Keys of the form `0xSW:ADDRESS:KEY` are never taken for misspellings. Neither are words that the
-/// configuration routes to State, or keys that already have a value. Only targets that pass
+/// read, or if nothing shows that the write is meant for State. Only targets that pass
 /// `is_permitted` are suggested.
 fn misrouted(
     routes: &Routes,
     route: &Route,
     target: &Fqmn,
+    origin: &Layer,
     is_permitted: impl Fn(&Fqmn) -> bool,
 ) -> Option<Refusal> {
-    let (opcode, resource) = target.target().split_once(':')?;
-    let refusal = |detail| (!routes.state.holds(target)).then(|| Refusal::not_found(detail));
     let read = Fqmn::parse_target(&read_spelling(target.target()).0).ok()?;
-    if serves(routes, &read) {
-        let detail = format!(
-            "this node has no route for {}; the service at {} accepts no writes",
-            target.target(),
-            read.target()
-        );
-        return refusal(detail);
-    }
-    let Some(Element::Segment(word)) = target.elements().nth(1) else { return None };
-    let rest = &resource[word.len()..];
-    let with = |word: &str| Fqmn::parse_target(&format!("{opcode}:{word}{rest}")).ok();
-    if word.starts_with("0x") {
+    let is_unreadable = serves(routes, &read);
+    let unmeant = word_of(target).filter(|word| !route.takes(word, origin));
+    if !is_unreadable && unmeant.is_none() || routes.state.holds(target) {
         return None;
     }
-    if let Some(prefixes) = &route.prefixes {
-        if prefixes.iter().any(|prefix| prefix == word) {
-            return None;
-        }
-        // [STT-12] A node that confines State MUST reject a write to a new key outside its
-        // addresses and prefixes.
-        let hint = intended_service(routes, target, word, &is_permitted)
-            .map(|intended| format!("; {} {}?", binding::DETAIL_SUGGESTION, intended.target()));
-        let hint = hint.unwrap_or_else(|| {
-            format!(". To store it in State, use an address such as {opcode}:0x001:{resource}, or have {word:?} added to state.prefixes")
-        });
-        return refusal(format!("this node has no route for {}{hint}", target.target()));
+    let hint = match unmeant.filter(|_| !is_unreadable) {
+        Some(word) => match intended_service(routes, target, word, is_permitted) {
+            Some(intended) => format!("; {} {}?", binding::DETAIL_SUGGESTION, intended.target()),
+            None => storing_hint(route, word),
+        },
+        None => format!("; the service at {} accepts no writes", read.target()),
+    };
+    Some(Refusal::not_found(format!("this node has no route for {}{hint}", target.target())))
+}
+
+/// Returns the ways to create a key that starts with `word`.
+fn storing_hint(route: &Route, word: &str) -> String {
+    let other_way = match route.new_keys {
+        NewKeys::Listed(_) => format!("have {word:?} added to state.prefixes"),
+        _ => format!("send the header `{}: state`, as `cmtp put` does", binding::EXPECTED_SERVICE),
+    };
+    format!(". To store it in State, start the key with an address such as 0x001, or {other_way}")
+}
+
+/// Returns the first element of a key, unless it starts with `0x`.
+fn word_of(key: &Fqmn) -> Option<&str> {
+    match key.elements().nth(1)? {
+        Element::Segment(word) if !word.starts_with("0x") => Some(word),
+        _ => None,
     }
-    let intended = intended_service(routes, target, word, &is_permitted)?;
-    // A route for exactly this word is deliberate. It would not match the altered word.
-    let is_meant = with(&format!("{word}~")).and_then(|other| routes.find(&other));
-    if !is_meant.is_some_and(|other| std::ptr::eq(other, route)) {
-        return None;
-    }
-    refusal(format!(
-        "this node has no route for {1}; {0} {2}? To store it in State, use an address such as {opcode}:0x001{rest}",
-        binding::DETAIL_SUGGESTION,
-        target.target(),
-        intended.target()
-    ))
 }
 
 /// Returns a permitted service target that resembles `target`, whose first element is `word`.

@@ -42,10 +42,15 @@ pub(crate) fn check_plain(call: &Call<'_>) -> Result<(), Refusal> {
     reject_http_fields(call.origin)
 }
 
+/// Whether a request has `cmtp-expect: state`.
+pub(crate) fn expects_state(origin: &Layer) -> bool {
+    values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state")
+}
+
 /// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another
 /// service.
 pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
-    if !values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state") {
+    if !expects_state(origin) {
         return Ok(());
     }
     let detail = format!(

@@ -107,6 +107,8 @@ pub(crate) struct Request<'a> {
     pub(crate) listener_client: Option<IpAddr>,
     pub(crate) names: &'a ConfiguredNames,
     pub(crate) issuers: &'a Issuers,
+    /// [STT-12] Whether the request may create this key of State.
+    pub(crate) may_create: &'a dyn Fn(&Fqmn) -> bool,
 }
 
 /// How one request runs.

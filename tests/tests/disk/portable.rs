@@ -18,7 +18,7 @@ async fn a_finished_backup_survives_a_power_cut() {
     let node = Node::start(CONFIG);
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
-    let request = caller.write(&connection, "0xSW:disk:color", "blue");
+    let request = caller.write(&connection, "0xSW:0x001:color", "blue");
     let received = [Receipt::of(&caller.insist(&mut connection, &request).await)];
     for wrapper in [&PORTABLE[..1], &PORTABLE] {
         let volume = Volume::new(48);

@@ -104,16 +104,15 @@ fn an_error_says_what_to_do() {
 }
 
 #[test]
-fn a_write_that_reached_no_service_has_a_warning() {
+fn a_write_without_a_route_is_stored_only_if_it_is_meant_for_state() {
+    // [STT-12]
     let node = Node::start("");
     let door = Door::open(&node, &["--write", "0xS:**"]);
-    let post = |target| door.ask(&format!("POST /{target} {HOST}\ncontent-length: 1"), b"x");
-    for status in [201, 200] {
-        let answer = post("0xSW:invoices:7");
-        assert_eq!(answer.status, status);
-        assert!(answer.header("cmtp-warning").unwrap().contains("no service"));
+    for (header, status) in [("", 404), ("\ncmtp-expect: state", 201), ("", 200)] {
+        let head = format!("POST /0xSW:invoices:7 {HOST}\ncontent-length: 1{header}");
+        let answer = door.ask(&head, b"x");
+        assert_eq!((answer.status, answer.header("cmtp-dropped")), (status, None));
     }
-    assert_eq!(post("0xSW:0x001:7").header("cmtp-warning"), None);
 }
 
 #[test]

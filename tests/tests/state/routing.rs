@@ -3,8 +3,80 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
-use cmtp_tests::Fixture;
+use cmtp_client::Request;
+use cmtp_codec::{Field, Fqmn};
+use cmtp_spec::{Status, Step};
 use cmtp_tests::http::routes;
+use cmtp_tests::load::Caller;
+use cmtp_tests::{Fixture, Home, Node, OutputExt};
+
+#[test]
+fn a_write_without_a_route_creates_a_key_only_if_it_is_meant_for_state() {
+    // [STT-12]
+    let fixture = Fixture::start("[[route]]\ntarget = \"0xSW:cache:**\"\nto = \"local:state\"");
+    let mark = ["-H", "cmtp-expect: state"];
+    fixture.succeeds("put", "orders:kept", &["x"]);
+    fixture.succeeds("put", "orders:removed", &["x"]);
+    fixture.succeeds("del", "orders:removed", &[]);
+    // The key, the headers, and whether the write is stored.
+    let table = [
+        ("orders:new", &[][..], false),
+        ("orders:new", &["-H", "cmtp-expect: other"], false),
+        ("orders:removed", &[], false),
+        ("orders:kept", &[], true),
+        ("orders:marked", &mark, true),
+        ("0x001:new", &[], true),
+        ("cache:new", &[], true),
+    ];
+    for is_batch in [true, false] {
+        for (key, headers, is_stored) in table {
+            let (first, rest) = key.split_once(':').unwrap();
+            let batch = format!(r#"--data=[{{"key":"{rest}","value":"y"}}]"#);
+            let (target, body) = match is_batch {
+                true => (format!("0xSW:{first}"), vec!["-H", "verb: batch", &batch]),
+                false => (format!("0xSW:{key}"), vec!["--data=y"]),
+            };
+            let output = fixture.call(&target, &[headers, &body].concat());
+            assert_eq!(output.status.success(), is_stored, "{key}: {output:?}");
+            let said = output.err();
+            assert_eq!(said.contains("no route for"), !is_stored, "{key}: {said}");
+            assert_eq!(fixture.run("get", key, &[]).status.success(), is_stored, "{key}");
+            if is_stored && rest != "kept" {
+                fixture.succeeds("del", key, &[]);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_is_removed_while_a_write_waits_is_not_created_again() {
+    // [STT-12] [AUD-14]
+    let node = Node::start("");
+    let connection = Caller::new(&node).connect().await;
+    let to = |target: &str| Request::new(Fqmn::parse(target).unwrap());
+    let marked = |target| to(target).field(Field::new("cmtp-expect", "state").unwrap());
+    let batch = to("0xSW:orders")
+        .field(Field::new("verb", "batch").unwrap())
+        .body(r#"[{"key":"kept","value":"y"},{"key":"pay","value":"y"}]"#);
+    connection.call(marked("0xSW:orders:kept").body("x")).await.unwrap();
+    for write in [to("0xSW:orders:pay").body("y"), batch] {
+        // Both requests are in flight together, so the write is usually routed before the removal is durable.
+        let mut was_decided = false;
+        while !was_decided {
+            connection.call(marked("0xSW:orders:pay").body("x")).await.unwrap();
+            let (removed, written) = tokio::join!(
+                connection.call(marked("0xSW:orders:pay")),
+                connection.call(write.clone())
+            );
+            assert!(removed.unwrap().is_success());
+            let read = connection.call(to("0xS:orders:pay")).await.unwrap();
+            assert_eq!(read.status(), Status::NOT_FOUND);
+            was_decided = written.unwrap().refused_at() == Some(Step::SERVE);
+        }
+    }
+    let data = node.data().to_str().unwrap().to_owned();
+    Home::new().cmtp(["audit", "verify", &data, "--pin", &node.did, "--decide"]).succeeded();
+}
 
 #[test]
 fn confined_state_stores_new_keys_only_under_addresses_and_listed_prefixes() {

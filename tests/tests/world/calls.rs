@@ -135,10 +135,6 @@ fn write_meant_for_a_service_is_not_stored() {
     // Writes that are routed to State or address it directly are intentional.
     assert_eq!(call(&fixture, "0xSW:price:desk", &data).0, 0);
     assert_eq!(call(&fixture, "0xSW:0x001:order", &data), nothing(0));
-    // An unrouted prefix is accepted, with a one-time notice that no service owns it.
-    let (exit, _, said) = call(&fixture, "0xSW:boxes:one", &data);
-    assert!(exit == 0 && said.contains("no service has a route for 0xSW:boxes:one"), "{said}");
-    assert_eq!(call(&fixture, "0xSW:boxes:one", &data), nothing(0));
     let (exit, _, said) = call(&fixture, "0xSW:0x001:order/", &data);
     assert!(exit == 0 && said.contains("a different key from 0xSW:0x001:order"), "{said}");
 }

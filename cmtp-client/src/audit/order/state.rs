@@ -3,7 +3,7 @@
 use cmtp_base::clock::Micros;
 use cmtp_codec::audit::UncheckedReason;
 use cmtp_codec::{Layer, batch};
-use cmtp_spec::FieldIndex;
+use cmtp_spec::{FieldIndex, Status};
 use serde_json::Value;
 
 use crate::audit::order::table::Table;
@@ -53,6 +53,17 @@ impl StateModel {
             if was_set_back && compared.decided != REFUSED && changes.iter().any(deletes_ttl_value)
             {
                 return Err(UncheckedReason::ClockSetBack);
+            }
+            // [AUD-14] The routes decide whether a write may create a key outside an address.
+            let is_new_word = |change: &Change| {
+                !change.key.starts_with("0x")
+                    && self.table.get(&change.key).is_some_and(|it| it.until <= write.serve.time)
+            };
+            if compared.decided != REFUSED
+                && write.serve.status == Status::NOT_FOUND
+                && changes.iter().any(is_new_word)
+            {
+                return Err(UncheckedReason::NotUnderstood);
             }
             return Ok(compared);
         }

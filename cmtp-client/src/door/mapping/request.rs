@@ -49,7 +49,7 @@ impl HttpRequest {
             passed.fields.push(field(binding::HTTP_METHOD, method.as_str())?);
         }
         passed.fields.extend(query_field(uri)?);
-        for name in CONTENT_HEADERS {
+        for name in COPIED_HEADERS {
             if let Some(value) = single(headers, &name)? {
                 passed.fields.push(field(name.as_str(), value)?);
             }
@@ -129,8 +129,8 @@ pub(super) fn dropped_headers(headers: &HeaderMap, route: Option<&Route>) -> Vec
 
 /// Whether the door handles a header separately, whatever the route.
 fn is_converted(name: &str) -> bool {
-    let mut converted = CONTENT_HEADERS.iter().chain(&PRECONDITIONS);
-    converted.any(|it| it == name) || [header::ACCEPT, IDEMPOTENCY_KEY].iter().any(|it| it == name)
+    let others = [header::ACCEPT, IDEMPOTENCY_KEY];
+    COPIED_HEADERS.iter().chain(&PRECONDITIONS).chain(&others).any(|it| it == name)
 }
 
 /// Whether any other header is forwarded to `route`.
@@ -255,8 +255,13 @@ const NO_ID: &str = "the Idempotency-Key must be a UUIDv7 such as \
                      in Go";
 const UUID_LENGTH: usize = 36;
 
-const CONTENT_HEADERS: [HeaderName; 3] =
-    [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_LANGUAGE];
+const COPIED_HEADERS: [HeaderName; 4] = [
+    header::CONTENT_TYPE,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LANGUAGE,
+    // [STT-12] A client of the door says with this header that it means State.
+    HeaderName::from_static(binding::EXPECTED_SERVICE),
+];
 const PRECONDITIONS: [HeaderName; 4] = [
     header::IF_MATCH,
     header::IF_NONE_MATCH,

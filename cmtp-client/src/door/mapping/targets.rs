@@ -69,8 +69,7 @@ pub(in crate::door) async fn call_target(
     context.scope.check_resolved(&target, received.resolved())?;
     let mut response = match received {
         NodeResponse::Complete { answer, stored } => {
-            let mut response = response::whole(&answer, &http_request, route, &context.memory);
-            context.warnings.add(&target, &answer, response.headers_mut());
+            let response = response::whole(&answer, &http_request, route, &context.memory);
             let (method, status) = (relay.method.as_str(), response.status().as_u16());
             context
                 .recent

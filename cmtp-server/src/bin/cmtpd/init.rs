@@ -13,8 +13,7 @@ use crate::terminal::{note, write_out};
 
 /// Create a configuration file that documents every key and its default.
 ///
-/// The file sets only state.prefixes, so that a write to a target without a route fails. To set any
-/// other key, remove the # before it. An existing file is never overwritten.
+/// The file sets nothing. To set a key, remove the # before it. An existing file is never overwritten.
 ///
 ///   cmtpd init                     # writes cmtpd.toml
 ///   cmtpd init /etc/cmtpd/cmtpd.toml
@@ -77,9 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn the_file_only_confines_state_and_every_key_in_it_can_be_set() {
-        let mut expected = Config::default();
-        expected.state.prefixes = Some(Vec::new());
+    fn the_file_has_only_defaults_and_every_key_in_it_can_be_set() {
+        let expected = Config::default();
         assert_eq!(Config::from_toml(CONFIGURATION).unwrap().to_toml(), expected.to_toml());
         Config::from_toml(&uncommented()).unwrap().check().unwrap();
     }

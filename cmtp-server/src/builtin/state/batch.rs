@@ -13,9 +13,10 @@ use crate::builtin::state::version::{TTL, Value};
 use crate::builtin::state::write::{Write, check};
 use crate::builtin::state::written::{BATCH, BatchResponse, KeyVersion};
 use crate::refusal::Refusal;
+use crate::service::Reply;
 use crate::service::fields::{VERB, text};
 use crate::service::order::{Command, Decision, View, key};
-use crate::service::{Call, Reply};
+use crate::service::plan::Request;
 
 /// A set of writes that succeed or fail together.
 pub(crate) struct Batch {
@@ -27,7 +28,8 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn read(state: &State, request: &Request<'_>) -> Result<Self, Refusal> {
+        let call = request.call;
         check(call, &[], "set if_state_version on each key of the batch")?;
         if text(call.origin, TTL)?.is_some() {
             return Err(Refusal::bad_request("set ttl on each value of the batch"));
@@ -40,7 +42,7 @@ impl Batch {
         }
         let parsed = batch::parse(call.target, body)
             .map_err(|error| Refusal::bad_request(error.to_string()))?;
-        let (targets, writes) = parsed.into_iter().map(split).unzip();
+        let (targets, writes) = parsed.into_iter().map(|it| split(it, request)).unzip();
         let (rows, values) = (state.rows.clone(), Arc::clone(&state.values));
         Ok(Self { rows, values, writes, targets })
     }
@@ -80,10 +82,11 @@ impl Command for Batch {
 }
 
 /// Splits a parsed write into its target and its effect on the key.
-fn split(parsed: BatchWrite) -> (Fqmn, Write) {
+fn split(parsed: BatchWrite, request: &Request<'_>) -> (Fqmn, Write) {
     let BatchWrite { target, value, content_type, ttl, if_state_version, .. } = parsed;
     let value = value.map(|data| Value { data, content_type });
-    let write = Write { key: key(&target), value, ttl, expected: if_state_version };
+    let may_create = (request.may_create)(&target);
+    let write = Write { key: key(&target), value, ttl, expected: if_state_version, may_create };
     (target, write)
 }
 

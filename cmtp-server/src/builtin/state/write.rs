@@ -13,6 +13,7 @@ use crate::builtin::state::version::{TTL, Value};
 use crate::builtin::state::written::Written;
 use crate::refusal::Refusal;
 use crate::service::order::{Command, Decision, View, key};
+use crate::service::plan::Request;
 use crate::service::{Call, Reply};
 
 /// A requested change to one key.
@@ -23,6 +24,8 @@ pub(crate) struct Write {
     pub(crate) ttl: Option<u64>,
     /// The version that the key must have for the write to succeed.
     pub(crate) expected: Option<u64>,
+    /// Whether the write also succeeds if the key has no value.
+    pub(crate) may_create: bool,
 }
 
 /// The command for a single-key write.
@@ -51,6 +54,14 @@ impl Write {
         if is_new && self.value.is_none() {
             return Err(Refusal::not_found(format!("key 0xSW:{} not found", self.key)));
         }
+        // [STT-12] The key had a value when the write was routed, and has lost it since.
+        if is_new && !self.may_create {
+            let detail = format!(
+                "this node has no route for 0xSW:{}, and State no longer has that key",
+                self.key
+            );
+            return Err(Refusal::not_found(detail));
+        }
         // [STT-2] An expected version of 0 matches any key that currently has no value.
         if let Some(expected) = self.expected
             && expected != version
@@ -64,7 +75,8 @@ impl Write {
 }
 
 impl Put {
-    pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn read(state: &State, request: &Request<'_>) -> Result<Self, Refusal> {
+        let call = request.call;
         let [if_match, if_none_match] = Preconditions::FIELDS;
         check(call, &["if-state-version", if_match, if_none_match], "use if-state-version")?;
         let write = Write {
@@ -72,6 +84,7 @@ impl Put {
             value: Value::of(call.origin),
             ttl: ttl(call.origin)?,
             expected: call.origin.number(FieldIndex::IF_STATE_VERSION),
+            may_create: (request.may_create)(call.target),
         };
         let preconditions = Preconditions::read(call.origin)?;
         Ok(Self {

@@ -139,7 +139,7 @@ impl Shared {
             }
             let body = format!("{wish:?} {number} {count} {}", "x".repeat(count % 700));
             let target = match wish {
-                Wish::Write => format!("0xSW:unrest:{number}"),
+                Wish::Write => format!("0xSW:0x001:{number}"),
                 Wish::Order => "0xSW:order:one".to_owned(),
                 Wish::Ask => "0xS:ask:one".to_owned(),
             };
@@ -149,7 +149,7 @@ impl Shared {
                 self.health.set(Subject::Full, false);
                 if wish == Wish::Write {
                     lock(&self.received).state.push(Receipt::of(&answer));
-                    let value = caller.write(&connection, &format!("0xS:unrest:{number}"), "");
+                    let value = caller.write(&connection, &format!("0xS:0x001:{number}"), "");
                     if count % 10 == 0
                         && let Some(value) = self.ask(&connection, &value).await
                     {

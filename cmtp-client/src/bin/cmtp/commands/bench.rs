@@ -30,7 +30,7 @@ use crate::{connect, peer};
 /// after the end of the run.
 ///
 ///   cmtp bench cmtp://127.0.0.1:4433/0xS:echo
-///   cmtp bench cmtp://127.0.0.1:4433/0xS:counter --write --seconds 30 --receipts receipts.jsonl
+///   cmtp bench cmtp://127.0.0.1:4433/0xS:0x001:counter --write --seconds 30 --receipts receipts.jsonl
 ///
 /// Exits 0 only if every request got a response with a status below 400.
 #[derive(Args)]

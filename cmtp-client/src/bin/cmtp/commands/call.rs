@@ -56,7 +56,7 @@ use crate::{header, http, inclusion};
 ///   cmtp call cmtp://node.example/0xS:echo --pin did:key:z6Mk… --json
 ///   cmtp call cmtp://node.example/0xSW:orders --data @order --pending order.pending --retry 300
 ///
-/// Unrouted targets go to State, the node's key-value store:
+/// A target that starts with an address and has no route is a key of State, the node's key-value store:
 ///
 ///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --data blue     store a value
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:0x001:color                  read it

@@ -1,6 +1,6 @@
 //! Guards and hints for calls that reach State.
 //!
-//! State serves every unrouted target, and treats a write without a body as a removal.
+//! State treats a write without a body as a removal.
 
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step};
@@ -83,12 +83,10 @@ impl StateRequest<'_> {
         if status != Status::CREATED {
             return None;
         }
-        if let Some(without) = target.strip_suffix('/') {
-            return Some(format!(
-                "stored at {target}: the trailing slash makes it a different key from {without}"
-            ));
-        }
-        cmtp_client::unrouted_warning(self.target)
+        let without = target.strip_suffix('/')?;
+        Some(format!(
+            "stored at {target}: the trailing slash makes it a different key from {without}"
+        ))
     }
 }
 
