@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cmtp_tests::{Home, Node, OutputExt};
+use cmtp_tests::{Home, Node, OutputExt, assert_has};
 
 const CONFIG: &str = r#"
 [names]
@@ -23,7 +23,7 @@ fn permitted(node: &Node) -> String {
     let text = fs::read_to_string(node.data().join("policies/allow.cedar")).unwrap();
     let resources = text.lines().filter_map(|line| {
         let resource = line.split_once("resource in Fqmn::\"")?.1.split_once('"')?.0;
-        Some(format!("{resource}{}", if line.contains("\"write\"") { "+" } else { "" }))
+        Some(format!("{resource}{}", if line.contains("action in [") { "+" } else { "" }))
     });
     Vec::from_iter(resources).join(" ")
 }
@@ -41,6 +41,8 @@ fn each_spelling_permits_its_targets() {
         ("0xS:files:a/b", "0xS:files:a/b", ""),
         ("0xE:news", "0xE:news", ""),
         ("0xRW:register", "0xR:register+", ""),
+        ("0xR:register:a.mcom", "0xR:register:a.mcom", ""),
+        ("0xE:0xS:0x001", "0xE:0xS:0x001", "read access to 0xS:0x001"),
         ("0xR:whois", "0xR:whois", ""),
         ("greeter.mcom", "0xR:greeter.mcom 0xS:0x001:greet", ""),
         ("alias.mcom:de", "0xR:alias.mcom:de 0xR:greeter.mcom:de 0xS:0x001:greet:de", ""),
@@ -93,4 +95,39 @@ fn a_name_and_its_target_are_removed_independently() {
     allow(&["greeter.mcom", "--remove"]);
     assert!(call("greeter.mcom").exited(1).err().contains("403"));
     call("0xS:0x001:greet").succeeded();
+}
+
+#[test]
+fn a_permit_has_the_actions_of_its_opcode() {
+    let mut node = Node::start("");
+    let home = Home::new();
+    node.cmtpd(&["policy", "allow", "0xE:jobs", "--write", "--as", &home.did]).succeeded();
+    home.cmtp(["pub", &node.url("jobs"), "hello", "--login"]).succeeded();
+    // The commands then do not wait for the node.
+    node.stop();
+    let policy =
+        |arguments: &[&str]| node.cmtpd(&[&["policy"], arguments, &["--as", &home.did]].concat());
+    let is_allowed =
+        |it: &str| policy(&["explain", "--granted", "session", "--target", it]).status.success();
+    for target in ["0xE:news", "0xR:register:a.mcom", "0xA:code:deploy"] {
+        let write = target.replacen(':', "W:", 1);
+        policy(&["allow", target]).succeeded();
+        assert!(is_allowed(target) && !is_allowed(&write), "{target}");
+        policy(&["allow", target, "--write"]).succeeded();
+        assert!(is_allowed(&write), "{target}");
+        policy(&["allow", target, "--remove"]).succeeded();
+        assert_eq!(permitted(&node), "0xE:jobs+");
+    }
+}
+
+#[test]
+fn a_permit_with_the_wrong_actions_is_reported_and_replaced() {
+    let node = Node::start("");
+    let line = r#"permit (principal == Persona::"anonymous", action in [Action::"read", Action::"write"], resource in Fqmn::"0xE:news");"#;
+    fs::write(node.data().join("policies/allow.cedar"), line).unwrap();
+    let warnings = || node.cmtpd(&["policy", "check"]).succeeded().err();
+    assert_has(&warnings(), &["allow#0", "use Action::\"subscribe\"", "use Action::\"publish\""]);
+    node.cmtpd(&["policy", "allow", "0xE:news", "--user", "anonymous"]).succeeded();
+    assert_eq!(permitted(&node), "0xE:news");
+    assert_eq!(warnings(), "");
 }

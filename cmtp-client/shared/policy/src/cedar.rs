@@ -14,6 +14,7 @@ use cmtp_codec::{Digest, PolicyFiles, PolicyName};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
 
+use crate::actions::action_warnings;
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
 use crate::exact::exact_resources;
@@ -34,6 +35,7 @@ struct EvaluatorInner {
     resources: BTreeSet<String>,
     resources_by_id: HashMap<String, Vec<String>>,
     exact_resources: BTreeSet<(String, String)>,
+    action_warnings: Vec<String>,
     groups: BTreeSet<String>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
@@ -67,6 +69,7 @@ impl Evaluator {
             resources: builder.resources,
             resources_by_id: builder.resources_by_id,
             exact_resources: builder.exact_resources,
+            action_warnings: builder.action_warnings,
             groups: builder.groups,
             doors: builder.doors,
             misspelled: builder.misspelled,
@@ -98,6 +101,10 @@ impl Evaluator {
 
     pub(crate) fn resources_of(&self, id: &str) -> &[String] {
         self.inner.resources_by_id.get(id).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn action_warnings(&self) -> &[String] {
+        &self.inner.action_warnings
     }
 
     pub(crate) fn exact_resources(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -177,6 +184,7 @@ struct SetBuilder {
     resources: BTreeSet<String>,
     resources_by_id: HashMap<String, Vec<String>>,
     exact_resources: BTreeSet<(String, String)>,
+    action_warnings: Vec<String>,
     groups: BTreeSet<String>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
@@ -223,6 +231,7 @@ impl SetBuilder {
         policies.sort_by_key(|(position, _)| *position);
         for (position, policy) in policies {
             self.check_spelling(file, policy, text, position)?;
+            self.action_warnings.extend(action_warnings(policy));
         }
         Ok(())
     }

@@ -31,6 +31,10 @@ impl Evaluator {
         match *self {}
     }
 
+    pub(crate) fn action_warnings(&self) -> &[String] {
+        &[]
+    }
+
     pub(crate) fn exact_resources(&self) -> impl Iterator<Item = (&str, &str)> {
         std::iter::empty()
     }

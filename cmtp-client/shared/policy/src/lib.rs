@@ -7,6 +7,8 @@
 //! Start from [`Policies`] and [`Question`]. [`Decider`] adds a cache.
 
 #[cfg(feature = "cedar")]
+mod actions;
+#[cfg(feature = "cedar")]
 mod cedar;
 #[cfg(not(feature = "cedar"))]
 #[path = "cedar_disabled.rs"]
@@ -129,6 +131,11 @@ impl Policies {
     /// The targets that a policy names without those below them, as with `==`, each after that policy's id.
     pub fn exact_resources(&self) -> impl Iterator<Item = (&str, &str)> {
         self.evaluator.iter().flat_map(Evaluator::exact_resources)
+    }
+
+    /// Warnings about policies that name `read` or `write` for a resource whose requests have other actions.
+    pub fn action_warnings(&self) -> &[String] {
+        self.evaluator.as_ref().map_or(&[], Evaluator::action_warnings)
     }
 
     /// Returns the targets and target prefixes that the policy `id` names.

@@ -96,6 +96,15 @@ impl Action {
         Self(target.opcode().action().unwrap_or("none"))
     }
 
+    /// Returns the actions of a read and of a write of the resource with this name, such as `0xE:news`.
+    pub fn of_resource(name: &str) -> [Self; 2] {
+        let opcode = name.split(':').next().unwrap_or_default();
+        ["", "W"].map(|form| {
+            let opcode = cmtp_spec::Opcode::from_name(&format!("{opcode}{form}"));
+            Self(opcode.and_then(cmtp_spec::Opcode::action).unwrap_or("none"))
+        })
+    }
+
     /// Returns the name of the action in policies.
     pub const fn name(self) -> &'static str {
         self.0

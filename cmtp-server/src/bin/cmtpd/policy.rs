@@ -75,7 +75,8 @@ enum Command {
 /// members of the running node and, with --config, with its identity providers. Another warning names
 /// each `forbid` that exempts some users but still blocks the shared door through which they call. A
 /// third names each `forbid` on a peer's target that callers can bypass with a name that the peer
-/// resolves.
+/// resolves. A fourth names each policy with an action that its resource never has, such as `read`
+/// for a channel.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -120,6 +121,7 @@ impl Check {
             .filter_map(warning)
             .chain(door_warnings(&policies, &public))
             .chain(name_warnings(&policies))
+            .chain(policies.action_warnings().iter().cloned())
             .chain(config.iter().flat_map(|it| mcp_warnings(it, &policies)))
             .collect();
         if self.output.is_json() {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
-use cmtp_client::policy::{IS_BUILT_IN, Policies, read_policy_folder};
+use cmtp_client::policy::{Action, IS_BUILT_IN, Policies, read_policy_folder};
 use cmtp_client::text;
 use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PolicyName};
@@ -20,7 +20,7 @@ use crate::peer::apply::LocalNode;
 use crate::peer::policies::write_readable;
 use crate::policy::group_warning;
 use crate::policy::mcp::McpPath;
-use crate::policy::resource::{Resource, implied_by};
+use crate::policy::resource::{Resource, implied_by, incomplete_warning};
 use crate::team::{self, Who};
 use crate::terminal::note;
 
@@ -28,8 +28,8 @@ use crate::terminal::note;
 ///
 /// The command adds an ordinary policy to allow.cedar in the node's policy directory, and waits until
 /// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS, QUERY) unless you pass
-/// --write, or a write form such as 0xSW:shop. A name from the configuration is permitted together with
-/// its target.
+/// --write, or a write form such as 0xSW:shop. For a channel, a read is a subscription and a write is a
+/// publication. A name from the configuration is permitted together with its target.
 ///
 /// An API key that was created without --group already has access to its whole API. The first policy for an
 /// API ends the access that `cmtpd serve --api` gives to all callers on its own machine.
@@ -59,7 +59,8 @@ pub(super) struct Allow {
     /// A caller who signs requests: a DID, or a member's name.
     #[arg(long = "as", group = "who", value_name = "NAME|DID", value_parser = Who::parse)]
     caller: Option<Who>,
-    /// Also allow writes, such as POST and DELETE, WebSockets and MCP's tool calls.
+    /// Also allow writes, such as POST and DELETE, WebSockets, MCP's tool calls, publishing, registering
+    /// and deploying.
     #[arg(long)]
     write: bool,
     /// Remove the access that `cmtpd policy allow` gave this group, user or caller to exactly this
@@ -134,6 +135,7 @@ impl Allow {
             .iter()
             .chain(open.iter().filter(|_| !self.remove))
             .chain(&unknown)
+            .chain(incomplete_warning(&target, allows_writes).iter().filter(|_| !self.remove))
             .chain(&useless)
             .for_each(|warning| note(format_args!("warning: {warning}")));
         Ok(())
@@ -157,20 +159,19 @@ impl Permit<'_> {
     }
 
     fn has_line(self, line: &str) -> bool {
-        let is_implied = line.starts_with(&format!("permit ({}, ", self.principal))
-            && line.ends_with(&self.comment());
-        is_implied
-            || line == self.policy(self.target, false)
-            || line == self.policy(self.target, true)
+        let resource = format!("resource in Fqmn::{:?});", PolicyName::of(self.target).as_str());
+        line.starts_with(&format!("permit ({}, action ", self.principal))
+            && (line.ends_with(&resource) || line.ends_with(&self.comment()))
     }
 
     fn policy(self, resource: &Fqmn, allows_writes: bool) -> String {
-        let action = if allows_writes {
-            r#"in [Action::"read", Action::"write"]"#
-        } else {
-            r#"== Action::"read""#
-        };
         let resource = PolicyName::of(resource);
+        let [read, write] = Action::of_resource(resource.as_str());
+        let action = if allows_writes {
+            format!(r#"in [Action::"{read}", Action::"{write}"]"#)
+        } else {
+            format!(r#"== Action::"{read}""#)
+        };
         format!(
             "permit ({}, action {action}, resource in Fqmn::{:?});",
             self.principal,

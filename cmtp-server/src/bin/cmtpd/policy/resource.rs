@@ -2,8 +2,8 @@
 
 use anyhow::ensure;
 use cmtp_client::{PeerRef, text};
-use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath};
+use cmtp_codec::{Element, Fqmn};
 use cmtp_server::{Config, read_peers, registered_form};
 use cmtp_spec::{Opcode, binding, limits};
 
@@ -70,7 +70,7 @@ impl Resource {
     /// Returns a warning if a permit whose last target is `last` may not be enough for a call.
     pub(super) fn warning(&self, node: &LocalNode, last: &Fqmn) -> Option<String> {
         if let Some((name, _)) = split_name(last) {
-            return (!REGISTRAR_READS.contains(&name)).then(|| {
+            return (!REGISTRAR_VERBS.contains(&name)).then(|| {
                 format!(
                     "the configuration has no target for the name {name}; if a caller has registered it, \
                      check its target with `cmtp name whois`, and allow that too"
@@ -129,6 +129,21 @@ pub(super) fn implied_by(target: &Fqmn, config: &Config) -> anyhow::Result<Vec<F
     Ok(targets)
 }
 
+/// Returns a warning if the requests for `target` also need a permit that the operator must choose.
+pub(super) fn incomplete_warning(target: &Fqmn, allows_writes: bool) -> Option<String> {
+    // [EVT-3] A follower of changes MUST be allowed to read their target.
+    if target.opcode() == Opcode::E && matches!(target.elements().nth(1), Some(Element::Opcode(_)))
+    {
+        let (_, followed) = target.target().split_once(':')?;
+        return Some(format!(
+            "following these changes also needs read access to {followed}; allow that too"
+        ));
+    }
+    // [PRC-8] No write goes through a name.
+    let (name, _) = split_name(target).filter(|(name, _)| !REGISTRAR_VERBS.contains(name))?;
+    allows_writes.then(|| format!("the name {name} only reads; to allow writes, pass its target"))
+}
+
 /// Splits `0xR:NAME:…` into the name and the elements after it.
 fn split_name(target: &Fqmn) -> Option<(&str, Vec<&str>)> {
     let mut elements = target.target().strip_prefix("0xR:")?.split(':');
@@ -138,4 +153,4 @@ fn split_name(target: &Fqmn) -> Option<(&str, Vec<&str>)> {
 /// The services below `0xS` that need no route.
 const BUILT_IN: [&str; 3] = ["echo", "time", "whoami"];
 /// The words after `0xR` that are not names.
-const REGISTRAR_READS: [&str; 2] = ["list", "whois"];
+const REGISTRAR_VERBS: [&str; 6] = ["list", "whois", "register", "renew", "transfer", "release"];
