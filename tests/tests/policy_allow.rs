@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use cmtp_tests::issuer::{issuer, keys_of};
 use cmtp_tests::{Home, Node, OutputExt, assert_has};
 
 const CONFIG: &str = r#"
@@ -130,4 +131,22 @@ fn a_permit_with_the_wrong_actions_is_reported_and_replaced() {
     node.cmtpd(&["policy", "allow", "0xE:news", "--user", "anonymous"]).succeeded();
     assert_eq!(permitted(&node), "0xE:news");
     assert_eq!(warnings(), "");
+}
+
+#[test]
+fn a_group_is_compared_with_the_issuers_only_if_they_are_known() {
+    let home = Home::new();
+    fs::write(home.file("jwks"), keys_of(1)).unwrap();
+    let node = Node::start(&issuer(home.file("jwks").to_str().unwrap()));
+    let file = node.data().join("cmtpd.toml");
+    let config = ["--config", file.to_str().unwrap()];
+    for (group, options, warning) in [
+        ("corp/staff", &[][..], ""),
+        ("corp/staff", &config, ""),
+        ("crop/staff", &config, "no [[issuer]] named \"crop\""),
+    ] {
+        let allow = ["policy", "allow", "whoami", "--group", group];
+        let said = node.cmtpd(&[&allow, options].concat()).succeeded().err();
+        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{group}: {said}");
+    }
 }

@@ -113,7 +113,8 @@ impl Allow {
         let done =
             added.map_or_else(|| "removed from".to_owned(), |policy| format!("{policy}\nis in"));
         self.output.print(&result, format_args!("{done} {}; {effect}", file.display()))?;
-        let config = (self.data.has_config() || node.status.is_some()).then_some(&node.config);
+        // A node's status lacks its identity providers.
+        let config = self.data.has_config().then_some(&node.config);
         let warning = self
             .group
             .filter(|_| !self.remove)
