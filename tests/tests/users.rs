@@ -250,3 +250,43 @@ fn secret(number: u8) -> String {
 fn hash(number: u8) -> String {
     Digest::of(secret(number).as_bytes()).to_string()
 }
+
+#[test]
+fn a_removal_names_the_other_apis_for_which_the_user_has_a_key() {
+    let home = Home::new();
+    let route = |api| {
+        format!(
+            "[[route]]\napi = '{api}'\nto = 'http://127.0.0.1:1'\npublic = ['{api}.localhost']\n"
+        )
+    };
+    let apis = ["billing", "shop", "stock"];
+    let https = format!("[https]\nlisten = '127.0.0.1:{}'\nplain = true\n", reserve_port());
+    let node = Node::start(&(apis.map(route).concat() + &https));
+    let cmtpd = |place: &str, api: &str, arguments: &[&str]| {
+        let path = match place {
+            "--data" => node.data().to_owned(),
+            "--state" => home.file("doors"),
+            _ => home.file(&format!("{api}.json")),
+        };
+        let mut command = Command::new(binary("cmtpd"));
+        command.args(arguments).args(["--for", api, place]).arg(path);
+        let output = command.output().unwrap();
+        output.succeeded();
+        output
+    };
+    for api in apis {
+        cmtpd("--state", api, &["door", "policy"]);
+    }
+    for place in ["--data", "--state", "--file"] {
+        for (api, name) in apis.into_iter().zip(["acme", "acme", "other"]) {
+            cmtpd(place, api, &["api-key", "add", name]);
+        }
+        let removed = cmtpd(place, "shop", &["api-key", "remove", "acme", "--json"]);
+        assert!(removed.err().contains("still has a key for billing;"), "{place}: {removed:?}");
+        assert_eq!(
+            serde_json::from_str::<Value>(&removed.out()).unwrap()["other_apis"],
+            json!(["billing"])
+        );
+        assert_eq!(cmtpd(place, "billing", &["api-key", "remove", "acme"]).err(), "", "{place}");
+    }
+}

@@ -101,6 +101,9 @@ enum Command {
     },
     /// Remove an API key, and end its streams within a second.
     ///
+    /// Keys with the same name for other APIs keep working. A warning names those APIs, and --json lists
+    /// them as `other_apis`.
+    ///
     ///   cmtpd api-key remove billing --for orders
     #[command(verbatim_doc_comment)]
     Remove {
@@ -152,8 +155,8 @@ impl Key {
                 let store = store.open(local(&name), StateArgs::open_existing)?;
                 set(&store, local(&name), &local_groups(&group), output)
             }
-            Command::Remove { name, old, store, output } => {
-                let store = store.open(local(&name), StateArgs::open_existing)?;
+            Command::Remove { name, old, store: flags, output } => {
+                let store = flags.open(local(&name), StateArgs::open_existing)?;
                 let (key, twin) = store.change(|keys| remove(keys, &name, old))?;
                 if let Some(twin) = twin {
                     note(format_args!(
@@ -162,7 +165,14 @@ impl Key {
                     ));
                 }
                 let which = if old { "the first key of " } else { "" };
-                output.print(&to_json(&key), format_args!("removed {which}{}", key.user().id))
+                let mut json = to_json(&key);
+                let others = flags.other_apis_of(&key.name, &store);
+                json["other_apis"] = json!(others.as_ref().ok());
+                output.print(&json, format_args!("removed {which}{}", key.user().id))?;
+                if !old {
+                    warn_of_other_keys(&key.user().id, others);
+                }
+                Ok(())
             }
         }
     }
@@ -239,6 +249,19 @@ fn remove(
     let first = ApiKey::remove(keys, &name, only_old)?;
     let twin = keys.iter().find(|key| removed.iter().any(|it| it.has_secret_of(key)));
     Ok((first, twin.cloned()))
+}
+
+fn warn_of_other_keys(user: &str, apis: anyhow::Result<Vec<String>>) {
+    match apis {
+        Ok(apis) if apis.is_empty() => {}
+        Ok(apis) => note(format_args!(
+            "warning: {user} still has a key for {}; to shut this user out, repeat the command for each of these APIs",
+            apis.join(", ")
+        )),
+        Err(error) => note(format_args!(
+            "warning: can't check whether {user} has keys for other APIs: {error:#}"
+        )),
+    }
 }
 
 /// Accepts a name as policies and lists spell it.

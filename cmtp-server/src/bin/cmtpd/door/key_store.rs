@@ -30,6 +30,8 @@ pub(super) struct KeyStoreArgs {
 pub(crate) struct KeyStore {
     pub(super) api: ApiName,
     place: Place,
+    /// The data directory, if the keys are a node's.
+    node: Option<PathBuf>,
 }
 
 enum Place {
@@ -73,6 +75,30 @@ impl KeyStoreArgs {
         self.find(|| self.state.open_all())
     }
 
+    /// Returns the other APIs of the same node, door directory or fleet for which `name` has a valid key.
+    pub(super) fn other_apis_of(
+        &self,
+        name: &str,
+        store: &KeyStore,
+    ) -> anyhow::Result<Vec<String>> {
+        let all: Vec<(String, Vec<ApiKey>)> = match (&store.place, &store.node) {
+            (Place::Cluster(data), _) => {
+                Vec::from_iter(with_admin(data, async |admin| Ok(admin.api_keys().await?))?)
+            }
+            (_, Some(data)) => Vec::from_iter(ApiKeyFile::all_in_node(data)?),
+            (Place::File(file), None) if self.file.is_some() => files_beside(file.path())?,
+            (_, None) => {
+                let read = |door: State| Ok((door.api.to_string(), door.keys().entries()?));
+                self.state.open_every()?.into_iter().map(read).collect::<anyhow::Result<_>>()?
+            }
+        };
+        let has_key =
+            |keys: &[ApiKey]| keys.iter().any(|key| key.name == name && !key.is_expired());
+        let others =
+            all.into_iter().filter(|(api, keys)| api != store.api.as_str() && has_key(keys));
+        Ok(others.map(|(api, _)| api).collect())
+    }
+
     fn find(
         &self,
         open_doors: impl Fn() -> anyhow::Result<Vec<State>>,
@@ -87,11 +113,16 @@ impl KeyStoreArgs {
             if !path.exists() {
                 crate::terminal::note(format_args!("there is no file {} yet", path.display()));
             }
-            return Ok(vec![KeyStore { api, place: Place::File(ApiKeyFile::new(path)) }]);
+            return Ok(vec![KeyStore {
+                api,
+                place: Place::File(ApiKeyFile::new(path)),
+                node: None,
+            }]);
         }
         let of_door = || {
             let place = if self.state.is_given() { Place::File } else { Place::DefaultDoor };
-            let store = |door: State| KeyStore { place: place(door.keys()), api: door.api };
+            let store =
+                |door: State| KeyStore { place: place(door.keys()), api: door.api, node: None };
             Ok(open_doors()?.into_iter().map(store).collect())
         };
         let wanted = |apis: &[ApiName]| {
@@ -158,10 +189,10 @@ impl KeyStore {
     /// Returns the keys of the HTTPS listener of the node in `data`.
     pub(crate) fn of_node(data: PathBuf, api: ApiName) -> Self {
         let place = match cluster::is_member(&data) {
-            true => Place::Cluster(data),
+            true => Place::Cluster(data.clone()),
             false => Place::File(ApiKeyFile::in_node(&data, &api)),
         };
-        Self { api, place }
+        Self { api, place, node: Some(data) }
     }
 
     /// Warns if a new key would not work, because the API checks its own credentials.
@@ -250,6 +281,23 @@ pub(crate) fn warn_of_faults(keys: &[ApiKey], place: impl Display) {
     for fault in ApiKeyFault::find(keys).values() {
         note(format_args!("warning: {place}: {fault}"));
     }
+}
+
+/// Returns the keys in each file of the directory that has `path`.
+fn files_beside(path: &Path) -> anyhow::Result<Vec<(String, Vec<ApiKey>)>> {
+    let directory = std::path::absolute(path)?.with_file_name("");
+    let mut all = Vec::new();
+    for entry in directory.read_dir()? {
+        let path = entry?.path();
+        // The directory may also have files that are not lists of keys.
+        if let Ok(api) = crate::fleet::api_of_file(&path)
+            && let Ok(keys) = ApiKeyFile::new(path).entries()
+        {
+            all.push((api.to_string(), keys));
+        }
+    }
+    all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    Ok(all)
 }
 
 fn public_in_cluster(data: &Path) -> anyhow::Result<Vec<ApiName>> {

@@ -81,10 +81,15 @@ impl StateArgs {
 
     /// Opens the existing door in --for, or else all doors.
     pub(super) fn open_all(&self) -> anyhow::Result<Vec<State>> {
-        let mut doors = self.doors()?;
-        if self.api.is_some() || doors.len() < 2 {
+        if self.api.is_some() || self.doors()?.len() < 2 {
             return Ok(vec![self.open_existing()?]);
         }
+        self.open_every()
+    }
+
+    /// Opens all doors, whatever --for says.
+    pub(super) fn open_every(&self) -> anyhow::Result<Vec<State>> {
+        let mut doors = self.doors()?;
         doors.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
         let open = |api| Self { api: Some(api), state: self.state.clone() }.open_existing();
         doors.into_iter().map(open).collect()
