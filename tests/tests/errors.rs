@@ -898,3 +898,34 @@ fn key_rotation_errors() {
         vec![("no keys", vec!["did"], 1, vec!["online.keys", "restore it from a backup"])];
     check(rows, |arguments| cmtpd(arguments, Path::new(&data)));
 }
+
+#[test]
+fn a_configuration_loads_after_the_fix_that_its_error_advises() {
+    let home = Home::new();
+    let hosts = |second: &str| {
+        let route = |api, host| {
+            format!("[[route]]\napi = '{api}'\nto = 'nats:{api}'\npublic = ['{host}']\n")
+        };
+        format!(
+            "bus = 'nats://127.0.0.1:1'\n[https]\n{}{}",
+            route("a", "localhost"),
+            route("b", second)
+        )
+    };
+    // A wrong file, the end of its error, and the corrected file.
+    let table =
+        [(hosts("localhost"), "give each API a host name of its own", hosts("b.localhost"))];
+    let check = |text: &str| {
+        std::fs::write(home.file("cmtpd.toml"), text).unwrap();
+        std::process::Command::new(cmtp_tests::binary("cmtpd"))
+            .arg("check-config")
+            .arg(home.file("cmtpd.toml"))
+            .output()
+            .unwrap()
+    };
+    for (wrong, advice, corrected) in table {
+        let said = check(&wrong).exited(1).err();
+        assert!(said.trim_end().ends_with(advice), "{said}");
+        check(&corrected).succeeded();
+    }
+}

@@ -202,7 +202,7 @@ impl Config {
         hosts.sort_unstable();
         if let Some([host, _]) = hosts.array_windows().find(|[one, next]| one == next) {
             return Err(invalid(format!(
-                "the host name {host} is public twice; give each API its own, or list both services in the `paths` of one"
+                "the host name {host} is public twice; give each API a host name of its own"
             )));
         }
         let Some(https) = &self.https else { return Ok(()) };
