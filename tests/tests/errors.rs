@@ -913,8 +913,17 @@ fn a_configuration_loads_after_the_fix_that_its_error_advises() {
         )
     };
     // A wrong file, the end of its error, and the corrected file.
-    let table =
-        [(hosts("localhost"), "give each API a host name of its own", hosts("b.localhost"))];
+    let table = [
+        (hosts("localhost"), "give each API a host name of its own", hosts("b.localhost")),
+        ("data =\u{a0}'x'".into(), "U+00A0; replace it with a plain space", "data = 'x'".into()),
+        (
+            "\n\u{2003}threads = 1".into(),
+            "U+2003; replace it with a plain space",
+            " threads = 1".into(),
+        ),
+        ("threads\u{200b} = 1".into(), "U+200B; remove it", "threads = 1".into()),
+        ("data = x # a\u{a0}b".into(), "expected literal string", "data = 'x' # a\u{a0}b".into()),
+    ];
     let check = |text: &str| {
         std::fs::write(home.file("cmtpd.toml"), text).unwrap();
         std::process::Command::new(cmtp_tests::binary("cmtpd"))

@@ -374,6 +374,18 @@ pub enum ConfigError {
 impl ConfigError {
     /// Converts a parser error, which spans several lines, to a one-line error like all others.
     pub(super) fn from_parser(error: toml::de::Error, text: &str) -> Self {
+        if let Some((at, character)) = invisible_cause(text) {
+            let fix = if character.is_whitespace() {
+                "replace it with a plain space"
+            } else {
+                "remove it"
+            };
+            let message = format!(
+                "the line has the invisible character U+{:04X}; {fix}",
+                u32::from(character)
+            );
+            return Self::Toml { message }.on_line_of(text, at);
+        }
         let mut message = plain_message(error.message());
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
@@ -436,6 +448,24 @@ impl ConfigError {
     pub(super) fn in_file(self, path: &Path) -> Self {
         Self::InFile { path: path.to_owned(), source: Box::new(self) }
     }
+}
+
+/// Returns the offset and value of an invisible character that causes the first syntax error in `text`.
+///
+/// Text that is copied from a web page often has a no-break space. It is valid in a string or a comment, so it is
+/// the cause only if its line parses without it.
+fn invisible_cause(text: &str) -> Option<(usize, char)> {
+    let line_at = |text: &str, at| Some(text.get(..at)?.matches('\n').count());
+    let failing_line = |text: &str| line_at(text, text.parse::<toml::Table>().err()?.span()?.start);
+    let line = failing_line(text)?;
+    let is_space = |it: char| it.is_whitespace() && !it.is_ascii();
+    let has_no_width = |it: char| matches!(it, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    let plain = text.replace(is_space, " ").replace(has_no_width, "");
+    if failing_line(&plain) == Some(line) {
+        return None;
+    }
+    text.char_indices()
+        .find(|&(at, it)| (is_space(it) || has_no_width(it)) && line_at(text, at) == Some(line))
 }
 
 /// Rewrites a parser message without Rust's type names.
