@@ -1,11 +1,11 @@
 //! Conversion of an API's response for an HTTP client.
 
-use axum::http::{HeaderMap, HeaderName, header, request};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header, request};
 use axum::response::Response;
 use bytes::Bytes;
 use cmtp_codec::Layer;
 use cmtp_codec::http::{is_service_error, strip_base};
-use cmtp_spec::binding;
+use cmtp_spec::{Step, binding};
 
 use crate::door::mapping::grpc;
 use crate::door::mapping::headers;
@@ -39,6 +39,10 @@ impl HttpClient<'_> {
             memory.check_share(answer.body().map_or(0, |body| body.len()))?;
         }
         let mut headers = self.headers(layer, answer.secrets());
+        // [DOR-47] A NATS service has no reason to expect a browser, which would guess a missing type.
+        if !headers.contains_key(header::CONTENT_TYPE) && is_from_nats(answer) {
+            headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        }
         let body = complete_body(answer, &self.head.method, &mut headers, memory);
         let must_not_repeat = must_not_repeat(answer, self.is_write);
         if must_not_repeat {
@@ -96,6 +100,11 @@ impl HttpClient<'_> {
             headers::rewrite_urls(headers, name, |url| Some(format!("{origin}{}", path_of(url)?)));
         }
     }
+}
+
+fn is_from_nats(answer: ResponseView<'_>) -> bool {
+    let dispatches = answer.message.links.iter().filter(|link| link.step() == Step::DISPATCH);
+    dispatches.filter_map(|link| link.layer()).any(|it| it.literal(binding::NATS_SUBJECT).is_some())
 }
 
 const URL_HEADERS: [HeaderName; 3] = [header::LOCATION, header::CONTENT_LOCATION, header::LINK];

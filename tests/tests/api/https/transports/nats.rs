@@ -510,3 +510,17 @@ fn the_released_client_calls_verifies_and_audits() {
     ]);
     assert_has(&audit.succeeded().out(), &["sound"]);
 }
+
+#[test]
+fn a_browser_must_not_guess_the_type_of_a_reply() {
+    // [DOR-47]
+    let (_server, shop) = start("");
+    for (path, options) in [("/untyped", &["nosniff"][..]), ("/typed", &[])] {
+        let (response, _) = shop.passes(&shop.post(path, "<script>"), 200);
+        assert_eq!(response.values("x-content-type-options"), options, "{path}");
+        let proof = shop.public.proof(response.header("cmtp-proof"));
+        let mut fields =
+            proof.message.links.iter().filter_map(|it| it.layer()).flat_map(|it| it.fields());
+        assert!(!fields.any(|it| it.name.is("x-content-type-options")), "{path}");
+    }
+}

@@ -93,6 +93,9 @@ fn reply_headers(message: &async_nats::Message, seen: &Sender<Message>) -> async
     let mut headers = sent.clone();
     headers.insert("Service-Error", "not an error");
     HEADERS.into_iter().for_each(|(name, value)| headers.insert(name, value));
+    if message.subject.ends_with(".untyped") {
+        headers = async_nats::HeaderMap::new();
+    }
     if message.subject.ends_with(".named") {
         headers.insert("X-Name", "Zoë");
     }
