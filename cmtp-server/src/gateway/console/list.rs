@@ -38,7 +38,8 @@ pub(super) async fn page(
         (search, found) = search.next(look, room).await?;
         skipped.add(found.skipped);
         for call in found.calls {
-            if call.unsearched.is_some() { &mut unsearched } else { &mut calls }.push(call.json());
+            if call.unsearched.is_some() { &mut unsearched } else { &mut calls }
+                .push(call.json(look));
         }
     }
     let mut page = json!({ "calls": calls, "unsearched": unsearched, "live": live.to_string() });

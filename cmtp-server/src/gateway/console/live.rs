@@ -50,7 +50,7 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
         let step = move || Ok::<_, Problem>((tails.step()?, tails.cursor()?, tails));
         let (found, cursor, stepped) = worker::run(look, step).await??;
         tails = stepped;
-        let mut lines = allowance.lines(&found);
+        let mut lines = allowance.lines(look, &found);
         // The next request follows the new roster.
         let is_over =
             Instant::now() >= deadline || look.fleet.as_ref().is_some_and(Fleet::has_changed);
@@ -89,7 +89,7 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
 }
 
 impl Allowance {
-    fn lines(&mut self, found: &Found) -> String {
+    fn lines(&mut self, look: &Look, found: &Found) -> String {
         if self.renewed.elapsed() >= Duration::from_secs(1) {
             self.renewed = Instant::now();
             self.left = CALLS_PER_SECOND;
@@ -99,7 +99,7 @@ impl Allowance {
         self.omitted += omitted.len() as u64;
         let line = |call: &Listed| {
             let kind = if call.unsearched.is_some() { "unsearched" } else { "call" };
-            format!("{}\n", json!({ kind: call.json() }))
+            format!("{}\n", json!({ kind: call.json(look) }))
         };
         sent.iter().map(line).collect()
     }

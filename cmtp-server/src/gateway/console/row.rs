@@ -11,12 +11,20 @@ use crate::gateway::console::selection::{Listed, Skipped};
 
 impl Listed {
     /// Returns an object with the members [`COLUMNS`], `reason` if the call was not fully searched, and `masked`
-    /// if its query has a password or a token.
-    pub(super) fn json(&self) -> Value {
+    /// if its query has a password or a token. `member` is the name of a caller who is in the team.
+    pub(super) fn json(&self, look: &Look) -> Value {
         let mut members = Map::from_iter(COLUMNS.map(str::to_owned).into_iter().zip(values(self)));
         members.extend(self.unsearched.clone().map(|it| ("reason".to_owned(), it.into())));
         members.extend(self.is_masked().then(|| ("masked".to_owned(), true.into())));
+        members.extend(self.member(look).map(|it| ("member".to_owned(), it.into())));
         members.into()
+    }
+
+    fn member(&self, look: &Look) -> Option<String> {
+        let Sender::Key(did) = &self.row.start.as_ref()?.sender else { return None };
+        let key = did.parse().ok()?;
+        let current = look.node.latest().ok()?;
+        current.node.pipeline().iam.sessions.with_team(|team| team.name(&key).map(str::to_owned))
     }
 
     /// Returns a record with `note`, or else with the reason that the call was not fully searched.

@@ -8,6 +8,7 @@ import { make } from "./elements.js";
  * @property {string} time
  * @property {string | null} user
  * @property {string | null} caller
+ * @property {string} [member]
  * @property {string} method
  * @property {string} path
  * @property {number | null} status

@@ -43,8 +43,9 @@ export function nameOf(user) {
 }
 
 /** Returns the method and the path, or only a target, whose opcode says enough. @param {Call} call */
-function describeCall({ method, path, api = "", user, caller }) {
-  const viewer = nameOf(user ?? caller ?? "");
+function describeCall({ method, path, api = "", user, caller, member }) {
+  // The filter takes a caller's DID, so the row keeps it.
+  const viewer = member ? `${member} (${caller})` : nameOf(user ?? caller ?? "");
   return path.startsWith("0x") ? { verb: "", object: path, viewer } : { verb: method, object: (api === OTHER ? "" : api) + readable(path), viewer };
 }
 

@@ -156,6 +156,9 @@ async fn without_https_one_tab_has_every_target_but_no_handshake() {
         let proof = format!("/_other/proofs/{}", call["name"].as_str().unwrap());
         authentic(&node.did, local.get(&owner, &proof));
     }
+    assert!(own.iter().all(|call| call.get("member").is_none()));
+    node.cmtpd(&["member", "add", "ada", &ada.did]).succeeded();
+    assert_eq!(column(&calls("path=0xS:0x001"), "member"), ["ada"]);
     assert_eq!(column(&calls("text=blue"), "path"), ["0xEW:news", "0xSW:0x001:color"]);
     assert_eq!(column(&calls("path=0xS:0x001"), "path"), ["0xSW:0x001:color"]);
 
