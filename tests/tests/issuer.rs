@@ -230,3 +230,18 @@ fn a_group_overage_does_not_bypass_a_policy() {
         assert!(said.contains("provider's token is at fault, the node's operator can see why"));
     }
 }
+
+#[test]
+fn a_token_without_a_user_fails_wherever_a_user_is_needed() {
+    // [ISS-26]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    let https = "[https]\n[[route]]\napi = 'a'\nto = 'http://127.0.0.1:1'\npublic = ['localhost']";
+    for (more, code) in [("", 0), ("door = true", 1), (https, 1)] {
+        fs::write(folder.path().join("cmtpd.toml"), issuer(jwks.to_str().unwrap()) + more).unwrap();
+        let run = |sub| check(folder.path(), &token("sub", sub), &["--token", "-"]);
+        assert_eq!(run(json!("7")).succeeded().err(), "", "{more}");
+        assert!(run(json!(7)).exited(code).err().contains("sub is not a string"), "{more}");
+    }
+}

@@ -377,7 +377,7 @@ impl IssuerCheck {
         let settings = if self.options.is_for_door { &purpose.at_door() } else { &self.settings };
         let subject = claims::verify(&token, settings, &self.keys, persona, Micros(now).seconds())?;
         match self.options.is_for_door {
-            true => purpose.check_door(&token.claims, false),
+            true => purpose.check_door(&token.claims, false).and(purpose.check_user(&token.claims)),
             false => purpose.check_login(&token.claims),
         }?;
         Ok(subject)
@@ -387,6 +387,15 @@ impl IssuerCheck {
     pub fn user(&self, token: &str) -> Option<String> {
         let purpose = Purpose { settings: &self.settings, options: &self.options };
         Some(purpose.user(&OutsideToken::read(token).ok()?.claims)?.id)
+    }
+
+    /// Checks that `token` names a user, as the HTTPS listener and shared doors require. The token is not verified.
+    ///
+    /// # Errors
+    /// [`IssuerRefusal`] names the claim and its fault.
+    pub fn check_user(&self, token: &str) -> Result<(), IssuerRefusal> {
+        let purpose = Purpose { settings: &self.settings, options: &self.options };
+        purpose.check_user(&OutsideToken::read(token)?.claims)
     }
 
     /// Returns whether a shared door with these settings accepts `token` at `now`.

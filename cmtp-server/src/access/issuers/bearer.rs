@@ -171,8 +171,12 @@ impl Issuers {
             IssuerError::NoKeys => BearerError::NoKeys,
             _ => BearerError::Invalid(refusal.to_string()),
         })?;
-        let no_user =
-            || BearerError::Invalid(format!("{} is missing or too long", purpose.user_claim()));
+        let no_user = || {
+            BearerError::Invalid(format!(
+                "{} is missing, too long or not a string",
+                purpose.user_claim()
+            ))
+        };
         let mut user = purpose.user(&token.claims).ok_or_else(no_user)?;
         (user.groups, user.attributes) = (subject.groups, subject.attributes);
         user.attributes.remove(binding::USER_CLAIM);

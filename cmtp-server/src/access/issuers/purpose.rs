@@ -22,10 +22,8 @@ impl Purpose<'_> {
                 .with_detail("the issuer has door = true, so it is not for logins"));
         }
         self.check_client(claims)?;
-        if let (None, Some(claim)) = (self.user(claims), &self.options.user_claim) {
-            return Err(
-                IssuerError::User.with_detail(format_args!("{claim} is missing or too long"))
-            );
+        if self.options.user_claim.is_some() {
+            self.check_user(claims)?;
         }
         self.check_groups(claims)
     }
@@ -61,6 +59,22 @@ impl Purpose<'_> {
     pub(super) fn user(self, claims: &Map<String, Value>) -> Option<DoorUser> {
         let name = find(claims, self.user_claim())?.as_str()?;
         Some(DoorUser::of(&self.settings.name, name)).filter(|user| DoorUser::is_id(&user.id))
+    }
+
+    /// [ISS-26] Checks that a token names a user.
+    pub(super) fn check_user(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
+        if self.user(claims).is_some() {
+            return Ok(());
+        }
+        let claim = self.user_claim();
+        let cause = match find(claims, claim) {
+            None => "is missing",
+            Some(Value::String(_)) => "is empty or too long",
+            Some(_) => "is not a string",
+        };
+        Err(IssuerError::User.with_detail(format_args!(
+            "{claim} {cause}; set `user` in [[issuer]] to a claim that names the user"
+        )))
     }
 
     pub(super) fn user_claim(&self) -> &str {

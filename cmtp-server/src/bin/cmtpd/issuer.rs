@@ -42,9 +42,9 @@ enum Command {
 ///
 /// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
 /// checked only with --persona, which also prints the nonce that the persona must request from the
-/// provider. The rules are those of a login, or with `door = true` those of a shared door. The token
-/// is read from a file or standard input, because other users of this machine can see the command
-/// line.
+/// provider. The rules are those of a login, or with `door = true` those of a shared door. With [https],
+/// the token must also name a user. The token is read from a file or standard input, because other
+/// users of this machine can see the command line.
 ///
 /// For an IRMA provider, the command checks that the server has the configured key, accepts the
 /// node's requests, and rejects unsigned ones. With --token, it verifies a session's result instead.
@@ -101,7 +101,9 @@ impl Check {
         let has_device_flow = config.device_flows.contains_key(name);
         let is_for_door = token.as_ref().map(|it| issuer.is_for_door(it, has_device_flow, now));
         let is_valid = is_for_door == Some(true) || matches!(verified, Some(Ok(_)));
-        let user = token.filter(|_| is_valid).and_then(|it| issuer.user(&it));
+        let token = token.filter(|_| is_valid);
+        let user = token.as_ref().and_then(|it| issuer.user(it));
+        let no_user = token.and_then(|it| issuer.check_user(&it).err());
         if self.output.is_json() {
             let mut json = self.to_json(settings, issuer.keys(), verified.as_ref());
             (json["user"], json["door"]) = (json!(user), json!(is_for_door));
@@ -121,7 +123,16 @@ impl Check {
                 bail!("issuer {name:?} has no usable key, so all of its tokens are rejected")
             }
             None => check_discovery(settings, &issuer),
-            Some(Ok(_)) => Ok(()),
+            Some(Ok(_)) => match no_user {
+                Some(cause) if config.https.is_some() => {
+                    bail!("a login accepts the token, but the HTTPS listener rejects it: {cause}")
+                }
+                Some(cause) => {
+                    note(format_args!("warning: only a login accepts the token: {cause}"));
+                    Ok(())
+                }
+                None => Ok(()),
+            },
         }
     }
 
