@@ -35,7 +35,8 @@ pub(super) fn log_if_open(policies: &Policies) {
     if policies.ids().any(|id| id == POLICY_ID) {
         tracing::info!(
             policy = POLICY_ID,
-            "every user of this machine may call the APIs of --api that none of your policies names"
+            "every caller may read and write the APIs of --api that none of your policies names, including other \
+             machines if a proxy or a tunnel leads to this node; to limit that, run `cmtpd policy allow`"
         );
     }
 }

@@ -510,8 +510,8 @@ impl Config {
         Ok(())
     }
 
-    /// Returns the APIs from [`Config::add_api`] that every possible caller can also reach
-    /// directly, so that permitting them gives no new access.
+    /// Returns the APIs from [`Config::add_api`] that every caller on this machine can also reach
+    /// directly. A proxy's clients look like such callers, so the log and the manual warn of that.
     pub(crate) fn local_apis(&self) -> Vec<ApiName> {
         // A Unix socket has its own permissions.
         let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();
