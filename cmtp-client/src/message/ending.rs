@@ -109,6 +109,11 @@ impl Ending {
         self.status_details().detail()
     }
 
+    /// Describes a service's own error. See [`Answer::service_error`].
+    pub fn service_error(&self) -> Option<String> {
+        self.status_details().service_error()
+    }
+
     /// Returns the seconds to wait before a retry, if the node specified them.
     pub fn retry_after(&self) -> Option<u64> {
         self.status_details().retry_after()

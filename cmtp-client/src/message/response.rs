@@ -109,6 +109,13 @@ impl Answer {
         self.view().detail()
     }
 
+    /// Describes a service's own error with its code and text, or returns `None` for any other response.
+    ///
+    /// An example is `500 Internal Server Error (from the service): CARD_DECLINED: no funds`.
+    pub fn service_error(&self) -> Option<String> {
+        self.status_details().service_error()
+    }
+
     /// Returns the seconds to wait before a retry, if the node specified them.
     pub fn retry_after(&self) -> Option<u64> {
         self.view().retry_after()
@@ -323,6 +330,10 @@ impl<'a> StatusDetails<'a> {
 
     pub(crate) fn detail(self) -> Option<&'a str> {
         self.layer?.text(FieldIndex::DETAIL)
+    }
+
+    pub(crate) fn service_error(self) -> Option<String> {
+        cmtp_view::service_error_text(self.layer?, self.is_from_peer())
     }
 
     pub(crate) fn retry_after(self) -> Option<u64> {

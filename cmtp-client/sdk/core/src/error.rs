@@ -87,7 +87,9 @@ impl Error {
                 let status = StatusText::of(&answer.replay().message);
                 let source = if answer.is_from_peer() { " (from the peer)" } else { "" };
                 let cause = cause(answer.status(), step, answer.is_from_peer(), answer.detail());
-                Self::new(ErrorKind::Rejected, format!("{status}{source}{cause}"))
+                let message =
+                    answer.service_error().unwrap_or_else(|| format!("{status}{source}{cause}"));
+                Self::new(ErrorKind::Rejected, message)
             }
             None => {
                 let cause = answer.cut_because().unwrap_or("the stream was cut");
@@ -135,11 +137,12 @@ impl Error {
         let status = StatusText::cmtp(ending.status(), ending.remedy());
         let step = ending.refused_at().unwrap_or(Step::SERVE);
         let cause = cause(ending.status(), step, ending.is_from_peer(), ending.detail());
+        let message = ending.service_error().unwrap_or_else(|| format!("{status}{cause}"));
         Self {
             status: Some(ending.status().0),
             remedy: ending.remedy().map(str::to_owned),
             retry_after: ending.retry_after(),
-            ..Self::new(ErrorKind::Rejected, format!("{status}{cause}"))
+            ..Self::new(ErrorKind::Rejected, message)
         }
     }
 }

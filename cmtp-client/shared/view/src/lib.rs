@@ -25,6 +25,7 @@ mod proof;
 mod render;
 mod report;
 mod secret_fields;
+mod service_error;
 mod status;
 mod theft;
 mod timestamps;
@@ -69,6 +70,7 @@ pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 #[doc(hidden)]
 pub use crate::secret_fields::{mask_secrets, masked, secret_field_in, secret_field_in_request};
+pub use crate::service_error::service_error_text;
 pub use crate::status::StatusText;
 pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};
 pub use crate::value::{PrintableJson, printable};

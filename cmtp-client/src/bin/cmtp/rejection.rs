@@ -19,8 +19,10 @@ pub(crate) struct Rejection {
     /// The step that rejected the request. A service may reuse the node's statuses and remedies.
     step: Step,
     detail: Option<String>,
-    /// The code and the text of a NATS micro error.
-    service_error: Vec<String>,
+    /// The description of a service's own error.
+    service_error: Option<String>,
+    /// Whether that is the error of a NATS service.
+    is_from_nats: bool,
     remedy: Option<String>,
     retry_after: Option<u64>,
     outcome_unknown: bool,
@@ -51,7 +53,8 @@ impl Rejection {
             status: response.status(),
             step,
             detail: response.detail().map(terminal::printable),
-            service_error: service_error(response.fields()),
+            service_error: response.service_error(),
+            is_from_nats: response.fields().any(is_nats_error),
             remedy: response.remedy().map(str::to_owned),
             retry_after: response.retry_after(),
             outcome_unknown: response.is_outcome_unknown(),
@@ -73,7 +76,8 @@ impl Rejection {
             status: ending.status(),
             step,
             detail: ending.detail().map(terminal::printable),
-            service_error: service_error(ending.fields()),
+            service_error: ending.service_error(),
+            is_from_nats: ending.fields().any(is_nats_error),
             remedy: ending.remedy().map(str::to_owned),
             retry_after: ending.retry_after(),
             outcome_unknown: ending.is_outcome_unknown(),
@@ -103,14 +107,15 @@ impl Rejection {
     }
 
     /// [HTP-10] [NAT-4] Whether the status is the service's own.
-    fn is_of_service(&self) -> bool {
-        let detail = self.detail.as_deref().unwrap_or_default();
-        self.step == Step::SERVE
-            && (detail.starts_with(binding::HTTP_SERVICE_ERROR) || !self.service_error.is_empty())
+    const fn is_of_service(&self) -> bool {
+        self.service_error.is_some()
     }
 
     /// Returns the status with its name, and the cause.
     fn summary(&self) -> String {
+        if let Some(error) = &self.service_error {
+            return error.clone();
+        }
         let status = StatusText::cmtp(self.status, self.remedy.as_deref());
         let source = match self.step {
             _ if self.is_from_peer => " (from the peer)",
@@ -118,20 +123,7 @@ impl Rejection {
             Step::CHECK => " (no usable response from the peer)",
             _ => "",
         };
-        let service = if self.is_from_peer { "the peer's service" } else { "the service" };
         match &self.detail {
-            // The detail repeats the status or the error's text, and then says whether the body is omitted.
-            detail if self.is_of_service() => {
-                let detail = detail.as_deref().unwrap_or_default();
-                let rest = detail.rfind("; its body ").map_or("", |start| &detail[start..]);
-                let mut summary = format!("{} (from {service})", StatusText::http(self.status));
-                for part in &self.service_error {
-                    if *part != self.status.0.to_string() {
-                        summary += &format!(": {part}");
-                    }
-                }
-                summary + rest
-            }
             Some(detail) => format!("{status}{source}: {detail}"),
             None => format!("{status}{source}"),
         }
@@ -344,7 +336,7 @@ impl Rejection {
             match self.status.0 {
                 401 | 403 | 407 if self.is_from_peer => return Some(SERVICE_REJECTED.to_owned()),
                 // A NATS service gets credentials only if its route lists them.
-                401 | 403 | 407 | 511 if !self.service_error.is_empty() => {
+                401 | 403 | 407 | 511 if self.is_from_nats => {
                     return Some(SERVICE_REJECTED.to_owned());
                 }
                 401 | 403 | 407 => return Some(SERVICE_CREDENTIALS.to_owned()),
@@ -407,11 +399,9 @@ impl Rejection {
     }
 }
 
-/// [NAT-4] Returns the code and the text of a NATS micro error, safe for a terminal.
-fn service_error<'a>(fields: impl Iterator<Item = &'a Field>) -> Vec<String> {
-    let names = [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT];
-    let parts = fields.filter(|it| names.contains(&it.name.as_str()) && !it.value.is_empty());
-    parts.map(|it| terminal::printable(&String::from_utf8_lossy(&it.value))).collect()
+/// [NAT-4] Whether a field has the code or the text of a NATS service's error.
+fn is_nats_error(field: &Field) -> bool {
+    [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT].contains(&field.name.as_str())
 }
 
 /// Converts the error of a read that got no response.

@@ -232,7 +232,10 @@ fn exit_after(last: &Layer, is_write: bool) -> Exit {
         say!("cmtp: the stream was cut before its end: {detail}");
         return Exit::Cut;
     }
-    say!("cmtp: {} {detail}", last.status.0);
+    match cmtp_view::service_error_text(last, false) {
+        Some(error) => say!("cmtp: {error}"),
+        None => say!("cmtp: {} {detail}", last.status.0),
+    }
     if last.status >= Status::BAD_REQUEST { Exit::Rejected } else { Exit::Success }
 }
 
