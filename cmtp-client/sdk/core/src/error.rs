@@ -4,7 +4,7 @@ use cmtp_client::{
     Answer, CallError, CallUrlError, ChannelError, ConnectError, Ending, EventsError,
     PeerLookupError, StateError,
 };
-use cmtp_spec::{Status, Step};
+use cmtp_spec::{Status, Step, remedies};
 use cmtp_view::{StatusText, printable};
 
 use crate::response::Response;
@@ -77,7 +77,9 @@ impl Error {
             "the write may or may not have taken effect; check before you repeat it ({})",
             self.message
         );
-        Self { kind: ErrorKind::OutcomeUnknown, message, ..self }
+        // [IDM-10] A program that follows any other remedy, or `retry-after`, makes a second write.
+        let remedy = self.status.map(|_| remedies::LOOK_BEFORE_RETRY.0.to_owned());
+        Self { kind: ErrorKind::OutcomeUnknown, message, remedy, retry_after: None, ..self }
     }
 
     /// Converts an error response, or a stream that was cut.
@@ -97,13 +99,14 @@ impl Error {
             }
         };
         let is_unknown = is_write && (answer.is_outcome_unknown() || answer.is_success());
-        Self {
+        let error = Self {
             status: Some(answer.status().0),
             remedy: answer.remedy().map(str::to_owned),
             retry_after: answer.retry_after(),
             response: Some(Box::new(Response(answer))),
-            ..error.with_unknown_outcome(is_unknown)
-        }
+            ..error
+        };
+        error.with_unknown_outcome(is_unknown)
     }
 
     pub(crate) fn of_channel(error: &ChannelError, is_write: bool) -> Self {

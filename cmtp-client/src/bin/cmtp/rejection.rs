@@ -145,9 +145,12 @@ impl Rejection {
     pub(crate) fn show(&self, caller: &Caller, target: &Fqmn, node: Option<PublicKey>) {
         say!("{}", self.summary());
         // A read has no effect.
-        if self.outcome_unknown && target.is_write() {
+        let may_have_run = self.outcome_unknown && target.is_write();
+        if may_have_run {
             say!("{UNKNOWN}");
         }
+        // Calling again would make a second write.
+        let retry_after = self.retry_after.filter(|_| !may_have_run || self.is_still_open);
         if self.is_cut {
             say!("the stream was cut here: the output is incomplete");
         }
@@ -155,7 +158,7 @@ impl Rejection {
             if let Some(advice) = self.advice(caller, target) {
                 say!("what to do: {advice}");
             }
-            if let Some(seconds) = self.retry_after {
+            if let Some(seconds) = retry_after {
                 say!("try again after {seconds} s");
             }
             return;
@@ -227,7 +230,7 @@ impl Rejection {
             }
             _ => {}
         }
-        if let Some(seconds) = self.retry_after {
+        if let Some(seconds) = retry_after {
             say!("try again after {seconds} s");
         }
     }
@@ -348,16 +351,13 @@ impl Rejection {
         if remedy == remedies::LOOK_BEFORE_RETRY.0 && !target.is_write() {
             return Some(RETRY.to_owned());
         }
-        // The message has already said that the outcome is unknown.
-        if remedy == remedies::LOOK_BEFORE_RETRY.0
-            && self.outcome_unknown
-            && !self.is_unauthenticated()
-        {
-            return Some(CHECK.to_owned());
-        }
-        // [IDM-10] The usual advice ends with "call again", which makes a new write.
-        if self.outcome_unknown && target.is_write() && self.is_unauthenticated() {
-            return Some(RENEW_AND_CHECK.to_owned());
+        // [IDM-10] The usual advice ends with a new call, which makes a new write.
+        if self.outcome_unknown && target.is_write() {
+            return Some(match remedy {
+                _ if self.is_unauthenticated() => RENEW_AND_CHECK.to_owned(),
+                _ if remedy == remedies::ASK_OPERATOR.0 => format!("{CHECK}; {AT_FAULT}"),
+                _ => CHECK.to_owned(),
+            });
         }
         if self.is_forbidden {
             return Some(FORBIDDEN.to_owned());
@@ -533,6 +533,7 @@ const LOG_IN_AGAIN: &str = "run `cmtp login URL`; if the error remains, ask the 
 const TELL_PEER: &str = "another session or token does not help; tell the peer's operator";
 const PEER_DOWN: &str = "call again later; the node's operator can check the link: cmtpd peer list";
 const PEER_AT_FAULT: &str = "the peer or its service is at fault; tell the peer's operator";
+const AT_FAULT: &str = "the node or its service is at fault; tell its operator";
 const CHECK: &str = "check before you call again";
 const SERVICE_CREDENTIALS: &str =
     "check the service's own credentials, such as -H 'authorization: …', or ask its operator";
@@ -571,7 +572,7 @@ const ADVICE: [(Remedy, &str); 12] = [
     (remedies::WAIT, "wait a while, then call again"),
     (remedies::SEND_LESS, "send fewer or smaller parts"),
     (remedies::LOOK_BEFORE_RETRY, "the request may have taken effect; check before you call again"),
-    (remedies::ASK_OPERATOR, "the node or its service is at fault; tell its operator"),
+    (remedies::ASK_OPERATOR, AT_FAULT),
 ];
 
 #[cfg(test)]
