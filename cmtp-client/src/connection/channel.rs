@@ -230,10 +230,19 @@ impl Channel {
 
     /// Sends a request, retries it when that is safe, and returns the verified response.
     ///
+    /// A service that fails or is absent gets three attempts, because the node journals each, and a
+    /// misspelled subject looks the same. To retry until the deadline, use [`Channel::send`].
+    ///
     /// # Errors
     /// As [`Channel::send`].
     pub async fn call(&self, request: Request) -> Result<Answer, ChannelError> {
-        self.send(&self.prepare(request).await?).await
+        let request = self.prepare(request).await?;
+        let mut failures = 0;
+        let after_response = |backoff: &mut RetryBackoff, response: &Answer| {
+            failures += u32::from(response.has_failed_after_dispatch());
+            backoff.after_response(response).filter(|_| failures < SERVICE_ATTEMPTS)
+        };
+        self.send_with_retries(&request, retry_deadline(&request), after_response).await
     }
 
     /// Builds the origin layer of a request to this node, which fixes the request's bytes.
@@ -613,6 +622,8 @@ fn retry_deadline(request: &PreparedRequest) -> u64 {
     }
 }
 
+/// With a `retry-after` of one second, a restarting service has two seconds to return.
+const SERVICE_ATTEMPTS: u32 = 3;
 /// Time to fetch the outcome of a forwarded write. It is the grace period of one attempt.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(limits::HEADER_TIMEOUT);
 /// Extra time for the node's own timeout response to arrive.

@@ -169,6 +169,12 @@ impl Answer {
         self.replay.to_saved()
     }
 
+    /// Returns whether the error is from a service outside the node, or from the attempt to reach it.
+    pub(crate) fn has_failed_after_dispatch(&self) -> bool {
+        self.refused_at() == Some(Step::SERVE)
+            && self.replay.message.links.iter().any(|link| link.step() == Step::DISPATCH)
+    }
+
     pub(crate) fn status_details(&self) -> StatusDetails<'_> {
         self.view().status_details()
     }
