@@ -144,6 +144,7 @@ pub use crate::message::pending::{Pending, PendingError, RestoreError};
 pub use crate::message::request::{PrepareError, PreparedRequest, Request};
 pub use crate::message::response::{Answer, BadAnswer};
 pub use crate::message::salvage::salvage;
+pub use crate::message::target::{CallTarget, CallTargetError};
 pub use crate::message::verifier::{Chunk, ChunkVerdict};
 pub use crate::quic::control::{ControlError, Settings};
 pub use crate::quic::error::ConnectError;

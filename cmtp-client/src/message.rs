@@ -10,6 +10,7 @@ pub(crate) mod recorder;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod salvage;
+pub(crate) mod target;
 #[cfg(any(feature = "audit", feature = "door"))]
 pub(crate) mod trace_parent;
 pub(crate) mod verifier;

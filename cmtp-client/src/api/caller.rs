@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::text::TextError;
-use cmtp_codec::{Fqmn, FqmnError, PublicKey};
+use cmtp_codec::{FqmnError, PublicKey};
 use cmtp_spec::{Status, limits};
 
 use crate::api::peers::PeerLookupError;
@@ -21,8 +21,8 @@ use crate::home::{Home, HomeError};
 use crate::identity::Identity;
 use crate::identity::keyring::{Keyring, KeyringError, Passphrase};
 use crate::identity::token::{Token, TokenError};
-use crate::message::request::Request;
 use crate::message::response::Answer;
+use crate::message::target::{CallTarget, CallTargetError};
 use crate::session::{Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::known_nodes::KnownNodesError;
@@ -280,7 +280,8 @@ impl Caller {
 
     /// Calls the target of `url` and returns the verified response.
     ///
-    /// An empty `body` sends no body. Calls to the same node share a connection.
+    /// An empty `body` sends no body. An API with a path, such as `shop/create`, gets a POST if there
+    /// is a body, and otherwise a GET. Calls to the same node share a connection.
     ///
     /// A target that starts with `@peer/` is forwarded to that peer of the node. Its key is
     /// [pinned on first use](KnownPeers::resolve).
@@ -294,7 +295,7 @@ impl Caller {
     pub async fn call(&self, url: &str, body: impl Into<Bytes>) -> Result<Answer, CallUrlError> {
         let (url, body): (NodeUrl, Bytes) = (url.parse()?, body.into());
         let (peer, target) = PeerRef::split(&url.path)?;
-        let request = Request::new(Fqmn::from_sugar(target)?);
+        let request = CallTarget::parse(target, None, !body.is_empty())?.into_request();
         let request = if body.is_empty() { request } else { request.body(body) };
         let mut channel = self.channel(&url).await?;
         if let Some(peer) = peer {
@@ -394,6 +395,9 @@ pub enum CallUrlError {
     /// The URL's target is invalid.
     #[error("invalid target in the URL: {0}")]
     Target(#[from] FqmnError),
+    /// The URL's path or query is invalid.
+    #[error("invalid target in the URL: {0}")]
+    Path(#[source] CallTargetError),
     /// The URL's `@peer/` is invalid.
     #[error(transparent)]
     Peer(#[from] PeerRefError),
@@ -427,4 +431,13 @@ pub enum CallUrlError {
     /// The call produced no verified response.
     #[error(transparent)]
     Channel(#[from] ChannelError),
+}
+
+impl From<CallTargetError> for CallUrlError {
+    fn from(error: CallTargetError) -> Self {
+        match error {
+            CallTargetError::Fqmn(error) => Self::Target(error),
+            error => Self::Path(error),
+        }
+    }
 }

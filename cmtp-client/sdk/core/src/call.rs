@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_client::{PeerRef, Request};
+use cmtp_client::{CallTarget, PeerRef};
 use cmtp_codec::http::is_secret;
-use cmtp_codec::{Field, Fqmn, Name};
+use cmtp_codec::{Field, Name};
 use cmtp_spec::limits;
 use cmtp_view::field_text;
 use tokio::time::timeout;
@@ -17,13 +17,13 @@ use crate::response::Response;
 /// A request, in the terms of `cmtp call`.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
-    /// A target or a name. It may start with `@peer/`, and end with `?query`.
+    /// A target, a name, or an API with a path. It may start with `@peer/`, and end with `?query`.
     pub target: String,
     /// The body. No body differs from an empty one.
     pub data: Option<Bytes>,
     /// The arguments, as a JSON array.
     pub args: Option<String>,
-    /// The method for an HTTP service.
+    /// The method for an HTTP service. Default for an API: POST with a body, and otherwise GET.
     pub method: Option<String>,
     /// The names and values of further fields.
     pub fields: Vec<(String, String)>,
@@ -39,39 +39,34 @@ impl Node {
     pub async fn call(&self, call: Call) -> Result<Response, Error> {
         let Call { target: text, data, args, method, fields, timeout: limit } = call;
         let (peer, path) = PeerRef::split(&text).map_err(Error::usage)?;
-        let (path, query) = field_text::split_query(path);
         let invalid = |error| Error::usage(format!("invalid target {text:?}: {error}"));
-        let mut target = Fqmn::from_sugar(path).map_err(invalid)?;
-        if let Some(args) = args {
-            target = target.with_args(&args).map_err(invalid)?;
-        }
         let method = method.map(|method| method.to_ascii_uppercase());
-        let mut all =
-            field_text::method_and_query(method.as_deref(), query).map_err(Error::usage)?;
-        for (name, value) in &fields {
-            all.push(field(name, value)?);
+        let mut called =
+            CallTarget::parse(path, method.as_deref(), data.is_some()).map_err(invalid)?;
+        if let Some(args) = args {
+            called = called.with_args(&args).map_err(invalid)?;
         }
-        let build = |request: Request| {
-            let mut request = all.into_iter().fold(request, Request::field);
-            if let Some(data) = data {
-                request = request.body(data);
-            }
-            if let Some(limit) = limit {
-                // A shorter validity would fail whenever the clocks differ.
-                request = request.valid_for(limit.clamp(VALIDITY_MIN, VALIDITY_MAX));
-            }
-            request
-        };
-        let is_write = target.is_write();
+        let mut request = called.clone().into_request();
+        for (name, value) in &fields {
+            request = request.field(called.header(field(name, value)?));
+        }
+        if let Some(data) = data {
+            request = request.body(data);
+        }
+        if let Some(limit) = limit {
+            // A shorter validity would fail whenever the clocks differ.
+            request = request.valid_for(limit.clamp(VALIDITY_MIN, VALIDITY_MAX));
+        }
+        let is_write = called.fqmn().is_write();
         let calling = async {
-            match peer {
+            let forwarding = match peer {
                 // Boxed, because the future is large and rarely needed.
-                Some(peer) => {
-                    Box::pin(async { self.forwarding(&peer).await?.send(target, build).await })
-                        .await
-                }
-                None => self.send(target, build).await,
-            }
+                Some(peer) => Some(Box::pin(self.forwarding(&peer)).await?),
+                None => None,
+            };
+            let node = forwarding.as_ref().unwrap_or(self);
+            node.check_open()?;
+            node.checked(node.channel()?.call(request).await, is_write)
         };
         let Some(limit) = limit else { return calling.await };
         timeout(limit, calling).await.unwrap_or_else(|_elapsed| {

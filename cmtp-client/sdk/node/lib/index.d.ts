@@ -61,7 +61,7 @@ export interface Node extends AsyncDisposable {
   readonly names: Names;
   readonly contracts: Contracts;
   /**
-   * Calls a target, such as `0xS:echo`, `hello.mcom` or `@bank/0xS:rates?from=CHF`.
+   * Calls a target, such as `shop/create`, `0xS:echo`, `hello.mcom` or `@bank/0xS:rates?from=CHF`.
    *
    * @throws {Rejected} if the status is 400 or higher.
    */

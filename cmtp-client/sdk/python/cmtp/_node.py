@@ -98,10 +98,10 @@ class Node:
         """Calls a target or a name, and retries while that is safe. Raises `Rejected` from 400 on.
 
         Args:
-            target: Such as `0xS:echo`, `0xSW:orders?force=1` or `@bank/0xS:rates`.
+            target: Such as `shop/create`, `0xS:echo`, `0xSW:orders?force=1` or `@bank/0xS:rates`.
             data: The body. Text is encoded as UTF-8.
             args: The arguments, which are encoded as JSON.
-            method: The method for an HTTP service.
+            method: The method for an HTTP service. For an API, the default is POST with a body, and otherwise GET.
             fields: Further fields, such as `accept`. They are part of the proof.
             timeout: In seconds. By default a request expires after 30.
         """

@@ -7,12 +7,12 @@ use std::net::Ipv6Addr;
 use std::ops::Deref;
 use std::str::FromStr;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{anyhow, bail};
 use clap::Args;
 use cmtp_client::https::HttpsUrl;
 use cmtp_client::{NodeUrl, PeerRef, UrlError, text};
-use cmtp_codec::PublicKey;
-use cmtp_codec::http::{ApiName, ApiUrl};
+use cmtp_codec::http::ApiName;
+use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::binding;
 
 use crate::peer;
@@ -80,11 +80,6 @@ impl Endpoint {
     /// Returns the peer of the node that is to serve the target.
     pub(crate) const fn peer(&self) -> Option<&PeerRef> {
         self.peer.as_ref()
-    }
-
-    /// Returns the target, if it is an API's name with a path.
-    pub(crate) fn api(&self) -> anyhow::Result<Option<ApiUrl>> {
-        ApiUrl::parse(&self.url.path).with_context(|| self.url.path.clone())
     }
 
     /// Fails if there is a peer. `what` names the feature that needs a direct connection.
@@ -213,13 +208,19 @@ impl AnyNodeArg {
     }
 }
 
-/// Whether a valid URL such as `orders/v1/orders` is rather an API's name with a path.
+/// Whether a valid URL such as `orders/create` is rather an API's name with a path.
 ///
-/// With fewer segments, it is a name at the host `orders`.
+/// `orders` is a host if an opcode, a peer or a name in `.mcom` follows. Other names look like files.
 fn is_api_path(argument: &str) -> bool {
     let Some((first, rest)) = argument.split_once('/') else { return false };
     let is_host = first.contains('.') || first.eq_ignore_ascii_case("localhost");
-    !is_host && first.parse::<ApiName>().is_ok() && !matches!(ApiUrl::parse(rest), Ok(None))
+    let element = rest.split([':', '?']).next().unwrap_or_default();
+    // Sugar puts an opcode before anything that is not one.
+    let is_opcode =
+        Fqmn::from_sugar(&format!("{element}:x")).is_ok_and(|it| it.elements().count() == 2);
+    let is_peer = matches!(PeerRef::split(rest), Ok((Some(_), _)));
+    let is_name = !element.contains('/') && element.ends_with(".mcom");
+    !is_host && first.parse::<ApiName>().is_ok() && !is_opcode && !is_peer && !is_name
 }
 
 /// Whether an argument that failed to parse as a URL was probably meant as one.

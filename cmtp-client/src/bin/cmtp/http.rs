@@ -2,17 +2,8 @@
 
 use anyhow::bail;
 pub(crate) use cmtp_client::text::method;
-use cmtp_codec::http::ApiUrl;
-use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::binding;
-pub(crate) use cmtp_view::field_text::{method_and_query as fields, split_query};
-
-/// Returns the fields of a request for the path of an API.
-pub(crate) fn api_fields(method: &str, url: &ApiUrl) -> anyhow::Result<Vec<Field>> {
-    let mut all = fields(Some(method), url.query())?;
-    all.push(Field::new(binding::HTTP_PATH, url.path().to_owned())?);
-    Ok(all)
-}
+use cmtp_codec::Fqmn;
+pub(crate) use cmtp_view::field_text::split_query;
 
 /// Rejects a method that does not match the target's form, and names the right target.
 pub(crate) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {

@@ -144,9 +144,10 @@ Trust by domain name:
 Environment:
   CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a
                        URL, and commands that need only the node need no argument. Its DID also
-                       applies to a full URL with the same address. A bare path of an API needs two
-                       segments or more: orders/v1/orders. Any other bare target with a slash needs
-                       its opcode: 0xS:files:a/b
+                       applies to a full URL with the same address. In `cmtp call`, orders/create is
+                       a path of the API orders, but HOST/0xS:…, HOST/@PEER/… and HOST/NAME.mcom
+                       name a host. Any other bare target with a slash needs its opcode:
+                       0xS:files:a/b
   CMTP_HOME            Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
   CMTP_TOKEN           Token to send instead of the session's, for every command that has --token.
                        It is never sent to an https:// URL

@@ -11,6 +11,7 @@ use cmtp_client::load::{Load, LoadError, Running};
 use cmtp_client::program::{Progress, Shutdown, StopSignal};
 use cmtp_client::{Caller, Channel, text};
 use cmtp_codec::Fqmn;
+use cmtp_codec::http::ApiUrl;
 use cmtp_spec::limits;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
@@ -165,7 +166,7 @@ impl Bench {
 
     /// Returns the target of a slot.
     fn target(&self, slot: u32) -> anyhow::Result<Fqmn> {
-        let target = match self.url.api()? {
+        let target = match ApiUrl::parse(&self.url.path).with_context(|| self.url.path.clone())? {
             Some(url) => {
                 anyhow::ensure!(url.query().is_none(), "a path here can't have a query; remove it");
                 url.target(false).clone()

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{Caller, Channel, Pending, PreparedRequest, Request, text};
-use cmtp_codec::http::is_safe_method;
+use cmtp_client::{CallTarget, Caller, Channel, Pending, PreparedRequest, Request, text};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::limits;
@@ -156,24 +155,18 @@ impl Call {
         if let Some(url) = self.url.https() {
             return self.call_https(url, color);
         }
-        let api = self.url.api().map_err(Failure::usage)?;
-        if api.is_some() {
-            // [HTP-20] Under its own name, the node would drop this header, and a retry would run a write again.
-            for field in self.fields.iter_mut().filter(|it| it.name.as_str() == "idempotency-key") {
-                *field = Field::new("http-idempotency-key", field.value.clone())
-                    .map_err(Failure::usage)?;
-            }
-        }
-        let target = self.target().map_err(Failure::usage)?;
+        let target = self.target()?;
+        self.fields = self.fields.into_iter().map(|field| target.header(field)).collect();
+        let is_api = target.is_api();
         for (option, path) in [("--save", &self.save), ("--pending", &self.pending)] {
             if let Some(path) = path.as_deref() {
                 terminal::check_parent_dir(option, path)?;
             }
         }
-        let called = target.clone();
+        let called = target.fqmn().clone();
         let state_request = self.state_request(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        let pending = self.load_pending(&target, &caller).map_err(Failure::usage)?;
+        let pending = self.load_pending(&called, &caller).map_err(Failure::usage)?;
         if self.url.peer().is_some() {
             secrets::check_forwardable(&self.fields)?;
         }
@@ -234,10 +227,8 @@ impl Call {
                     match state_request.guard_message(&rejection) {
                         Some(saved) => say!("{saved}"),
                         None => {
-                            let path = api
-                                .as_ref()
-                                .filter(|_| peer.is_none())
-                                .map(|_| http::split_query(&self.url.path).0);
+                            let path = (is_api && peer.is_none())
+                                .then(|| http::split_query(&self.url.path).0);
                             rejection.for_path(path).show(&caller, &sent, node);
                         }
                     }
@@ -255,32 +246,25 @@ impl Call {
         })
     }
 
-    fn target(&self) -> anyhow::Result<Fqmn> {
-        if let Some(url) = self.url.api()? {
-            ensure!(
-                self.words.is_empty(),
-                "an API takes no arguments; put them in the query, or use --data"
-            );
-            return Ok(url.target(!is_safe_method(self.api_method())).clone());
-        }
-        let (path, _) = http::split_query(&self.url.path);
-        let target = Fqmn::from_sugar(path).with_context(|| path.to_owned())?;
-        if let Some(method) = &self.method {
-            http::check_form(method, &target)?;
+    fn target(&self) -> anyhow::Result<CallTarget> {
+        let path = &self.url.path;
+        let parse = |method| {
+            CallTarget::parse(path, method, self.data.is_some()).with_context(|| path.clone())
+        };
+        let mut target = parse(self.method.as_deref())?;
+        match &self.method {
+            Some(method) if !target.is_api() => http::check_form(method, target.fqmn())?,
+            None if self.delete && target.is_api() => target = parse(Some("DELETE"))?,
+            _ => {}
         }
         if self.words.is_empty() {
             return Ok(target);
         }
-        if target.args().is_some() {
-            bail!("the URL has arguments already; give them there or as words, not both");
-        }
-        Ok(target.with_words(self.words.iter().map(String::as_str))?)
-    }
-
-    /// Returns the method for the path of an API, with the defaults of curl.
-    fn api_method(&self) -> &str {
-        let default = if self.data.is_some() { "POST" } else { "GET" };
-        self.method.as_deref().unwrap_or(if self.delete { "DELETE" } else { default })
+        ensure!(
+            target.fqmn().args().is_none(),
+            "the URL has arguments already; give them there or as words, not both"
+        );
+        Ok(target.with_args(&serde_json::to_string(&self.words)?)?)
     }
 
     /// Returns the request and its target as they are sent, once the peer's key is known.
@@ -349,19 +333,10 @@ impl Call {
     }
 
     /// Builds the request without the `-H` fields, whose form depends on the route.
-    fn request(&self, target: Fqmn) -> anyhow::Result<Request> {
-        let api = self.url.api()?;
+    fn request(&self, target: CallTarget) -> anyhow::Result<Request> {
         // Only an API takes a request with a path.
-        let guard = self.state_request(&target)?.guard().filter(|_| api.is_none());
-        let mut request = Request::new(target);
-        if let Some(guard) = guard {
-            request = request.field(guard);
-        }
-        let fields = match &api {
-            Some(url) => http::api_fields(self.api_method(), url)?,
-            None => http::fields(self.method.as_deref(), http::split_query(&self.url.path).1)?,
-        };
-        request = fields.into_iter().fold(request, Request::field);
+        let guard = self.state_request(target.fqmn())?.guard().filter(|_| !target.is_api());
+        let request = guard.into_iter().fold(target.into_request(), Request::field);
         Ok(match self.body()? {
             Some(body) => request.body(body),
             None => request,

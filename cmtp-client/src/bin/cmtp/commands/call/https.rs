@@ -12,7 +12,7 @@ use cmtp_client::https::{
     HeaderName, HeaderValue, HttpsError, HttpsNode, HttpsRequest, HttpsResponse, HttpsUrl,
     ProvedResponse,
 };
-use cmtp_client::{Existing, write_whole};
+use cmtp_client::{CallTargetError, Existing, write_whole};
 use cmtp_codec::http::{is_reserved, is_safe_method, is_signature, is_supported_method};
 use cmtp_codec::log::Policy;
 use cmtp_codec::{Frame, KeyList, Layer, Link, StoredHeader, Unverified};
@@ -99,15 +99,10 @@ impl Call {
 
     fn https_request(&self, url: &HttpsUrl) -> anyhow::Result<HttpsRequest> {
         ensure!(self.retry.is_none() && self.pending.is_none(), NO_RETRY);
-        ensure!(
-            self.words.is_empty(),
-            "an API takes no arguments; put them in the query, or use --data"
-        );
-        ensure!(
-            is_supported_method(self.api_method()),
-            "the method {} can't pass a node",
-            self.api_method()
-        );
+        ensure!(self.words.is_empty(), CallTargetError::Arguments);
+        let default = if self.data.is_some() { "POST" } else { "GET" };
+        let method = self.method.as_deref().unwrap_or(if self.delete { "DELETE" } else { default });
+        ensure!(is_supported_method(method), "the method {method} can't pass a node");
         ensure!(
             !url.path().starts_with("/.cmtp/"),
             "this is a link to a proof; download it with `cmtp collect`"
@@ -115,7 +110,7 @@ impl Call {
         if let Some(path) = &self.save {
             terminal::check_parent_dir("--save", path)?;
         }
-        let mut request = HttpsRequest::new(self.api_method().parse()?, url.clone());
+        let mut request = HttpsRequest::new(method.parse()?, url.clone());
         for field in &self.fields {
             let name = field.name.as_str();
             ensure!(
