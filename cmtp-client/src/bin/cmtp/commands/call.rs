@@ -3,6 +3,7 @@
 mod entries;
 mod exchange;
 mod https;
+mod pending;
 mod secrets;
 mod state;
 
@@ -13,8 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{CallTarget, Caller, Channel, Pending, PreparedRequest, Request, text};
-use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_client::{CallTarget, Caller, Channel, Pending, Request, text};
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
@@ -145,7 +145,7 @@ pub(crate) struct Call {
     #[arg(long, value_name = "TIME", conflicts_with = "timeout", value_parser = seconds)]
     retry: Option<u64>,
     /// Store the request in this file until its final response; if the file exists, resend that
-    /// request instead.
+    /// request, which must be the same as this one.
     #[arg(long, value_name = "FILE")]
     pending: Option<PathBuf>,
 }
@@ -166,12 +166,12 @@ impl Call {
         let called = target.fqmn().clone();
         let state_request = self.state_request(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        let pending = self.load_pending(&called, &caller).map_err(Failure::usage)?;
         if self.url.peer().is_some() {
             secrets::check_forwardable(&self.fields)?;
         }
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let request = self.request(target).map_err(Failure::usage)?;
+        let pending = self.load_pending(&request, &caller)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -278,7 +278,7 @@ impl Call {
         let sent = peer::target_at(peer, target)?;
         let Some(peer) = peer else { return Ok((request, sent)) };
         if let Some(pending) = pending {
-            self.check_pending(pending.request(), pending.request().target() == sent.target())?;
+            self.check_pending_target(pending.request(), sent.target())?;
         }
         Ok((request.forwarded_to(peer)?, sent))
     }
@@ -356,42 +356,6 @@ impl Call {
             Some(path) => terminal::read_file(path, BODY_MAX)?,
             None => data.clone().into_bytes(),
         }))
-    }
-
-    /// Loads the `--pending` request, which must be for the same target as the command line.
-    fn load_pending(&self, target: &Fqmn, caller: &Caller) -> anyhow::Result<Option<Pending>> {
-        let Some(path) = &self.pending else { return Ok(None) };
-        if caller.is_anonymous() {
-            bail!("--pending needs a stored identity; create one: cmtp id new");
-        }
-        let named = || path.display().to_string();
-        let pending = Pending::load(path, caller.identity()).with_context(named)?;
-        let Some(pending) = pending else { return Ok(None) };
-        let saved = pending.request();
-        if saved.is_over() && !saved.is_forwarded_write() {
-            let advice = match saved.is_write() {
-                true => ", and may have taken effect; check that, then",
-                false => ";",
-            };
-            bail!("the request in {} is too old to be sent{advice} remove the file", named());
-        }
-        // The peer's key is compared once it is known.
-        let is_same = match self.url.peer() {
-            Some(_) => ForwardedTarget::of(saved.origin())
-                .is_some_and(|it| it.inner.target() == target.target()),
-            None => saved.target() == target.target(),
-        };
-        self.check_pending(saved, is_same && saved.args() == target.args())?;
-        let pending = secrets::restore(pending, &self.fields).with_context(named)?;
-        say!("cmtp: sending the request that {} holds", named());
-        Ok(Some(pending))
-    }
-
-    /// Fails unless the stored request is for the same target as the command line.
-    fn check_pending(&self, saved: &PreparedRequest, is_same: bool) -> anyhow::Result<()> {
-        let Some(path) = self.pending.as_ref().filter(|_| !is_same) else { return Ok(()) };
-        let args = saved.args().map(|args| format!(":{args}")).unwrap_or_default();
-        bail!("{} holds a request to another target: {}{args}", path.display(), saved.target())
     }
 }
 

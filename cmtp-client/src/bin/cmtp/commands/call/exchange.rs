@@ -252,13 +252,6 @@ impl Call {
         }
         Ok(())
     }
-
-    pub(super) fn report_pending(&self) {
-        if let Some(path) = &self.pending {
-            let path = path.display();
-            say!("cmtp: the request is stored in {path}; run the same command to send it again");
-        }
-    }
 }
 
 /// Whether a successful response is unlogged. A rejection may be, by rule or for lack of capacity.
