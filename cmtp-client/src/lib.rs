@@ -141,6 +141,7 @@ pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
 pub use crate::message::json::json;
 pub use crate::message::pending::{Pending, PendingError, RestoreError};
+pub use crate::message::progress::{WriteObserver, WriteProgress};
 pub use crate::message::request::{PrepareError, PreparedRequest, Request};
 pub use crate::message::response::{Answer, BadAnswer};
 pub use crate::message::salvage::salvage;

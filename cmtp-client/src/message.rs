@@ -6,6 +6,7 @@ pub(crate) mod error;
 pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod pending;
+pub(crate) mod progress;
 pub(crate) mod recorder;
 pub(crate) mod request;
 pub(crate) mod response;

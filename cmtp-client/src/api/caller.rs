@@ -21,6 +21,7 @@ use crate::home::{Home, HomeError};
 use crate::identity::Identity;
 use crate::identity::keyring::{Keyring, KeyringError, Passphrase};
 use crate::identity::token::{Token, TokenError};
+use crate::message::progress::WriteObserver;
 use crate::message::response::Answer;
 use crate::message::target::{CallTarget, CallTargetError};
 use crate::session::{Login, Sessions};
@@ -85,6 +86,8 @@ pub struct CallerOptions {
     pub notify: Option<fn(&str)>,
     /// Shows routine information, such as that a node was pinned. Default: it is logged with `tracing`.
     pub inform: Option<fn(&str)>,
+    /// Follows the progress of each write.
+    pub write_observer: Option<WriteObserver>,
 }
 
 /// Loads the named or the default persona, or returns `None` if the home directory has no identity.
@@ -174,8 +177,16 @@ impl Caller {
             }
             None => return Err(FromHomeError::NoIdentity),
         });
-        let CallerOptions { token, login, idle_timeout, confirm_node, notify, inform, .. } =
-            options;
+        let CallerOptions {
+            token,
+            login,
+            idle_timeout,
+            confirm_node,
+            notify,
+            inform,
+            write_observer,
+            ..
+        } = options;
         let given = token.or_else(|| env::var("CMTP_TOKEN").ok()).filter(|it| !it.is_empty());
         let token = given.as_deref().map(Token::given).transpose()?;
         if let Some(notify) = notify.filter(|_| is_anonymous && token.is_some()) {
@@ -211,7 +222,7 @@ impl Caller {
             has_home: home.is_some(),
             home: home.unwrap_or_else(|| Home::new(PathBuf::new())),
             is_anonymous,
-            client: client(&config, token_file.as_deref())?,
+            client: client(&config, token_file.as_deref(), write_observer)?,
             config,
             token_file,
             confirm_node,
@@ -231,7 +242,7 @@ impl Caller {
         let config = ClientConfig { idle_timeout, ..self.config.clone() };
         Ok(Self {
             home: self.home.clone(),
-            client: client(&config, self.token_file.as_deref())?,
+            client: client(&config, self.token_file.as_deref(), self.client.write_observer)?,
             config,
             token_file: self.token_file.clone(),
             channels: Mutex::default(),
@@ -353,8 +364,13 @@ fn load_identity(home: &Home, options: &CallerOptions) -> Result<Option<Identity
     }
 }
 
-fn client(config: &ClientConfig, token_file: Option<&Path>) -> Result<Arc<Client>, TokenError> {
+fn client(
+    config: &ClientConfig,
+    token_file: Option<&Path>,
+    write_observer: Option<WriteObserver>,
+) -> Result<Arc<Client>, TokenError> {
     let mut client = Client::new(config.clone())?;
+    client.write_observer = write_observer;
     if let Some(file) = token_file {
         client = client.with_token_file(file);
     }

@@ -18,6 +18,7 @@ use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
 use crate::identity::token_source::TokenSource;
+use crate::message::progress::WriteObserver;
 use crate::quic;
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
@@ -125,6 +126,7 @@ pub struct Client {
     connections: Mutex<Vec<quinn::Connection>>,
     /// The highest key list number seen of each node: `[RCP-2]`.
     numbers: Arc<KeyListNumbers>,
+    pub(crate) write_observer: Option<WriteObserver>,
 }
 
 /// One socket per address family, opened on first use.
@@ -163,6 +165,7 @@ impl Client {
             endpoints: Mutex::default(),
             connections: Mutex::default(),
             numbers: Arc::default(),
+            write_observer: None,
         })
     }
 
@@ -207,7 +210,8 @@ impl Client {
         let wire = Wire::new(established, self.limits, logs, numbers);
         let (identity, tokens) = (&self.identity, &self.tokens);
         let login = self.login.clone();
-        let authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
+        let mut authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
+        authenticator.write_observer = self.write_observer;
         authenticator.resume_session().await;
         Ok(Connection::new(authenticator))
     }

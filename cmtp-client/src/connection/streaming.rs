@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
+use crate::message::progress::WriteProgress;
 use crate::message::request::PreparedRequest;
 use crate::message::response::Answer;
 use crate::message::verifier::Chunk;
@@ -93,6 +94,7 @@ impl Streaming {
         let wire = authenticator.wire();
         let mut reader =
             ResponseReader::open(wire, request, &authentication, !by_digest, keep).await?;
+        WriteProgress::Sent.report(request, authenticator.write_observer);
         // A retained response has one timeout for all of it instead.
         if !keep {
             reader.begins_within(response_timeout(request));
@@ -336,6 +338,9 @@ impl Streaming {
 
     /// Handles the end of a response, which may be a token rejection that can be retried.
     fn end(&mut self, ending: Ending) {
+        if let Some(progress) = WriteProgress::of(&ending) {
+            progress.report(self.request(), self.authenticator.write_observer);
+        }
         // [QUI-11] The client then resends the same origin bytes with AUTH form 1, exactly once.
         let wants_whole_token =
             ending.is_token_rejection() && ending.remedy() == Some(remedies::RESEND_TOKEN.0);
@@ -394,6 +399,7 @@ impl Streaming {
         let (wire, request) = (self.authenticator.wire(), self.reader.request());
         let (keep, records) = (self.reader.keeps(), self.reader.records());
         self.reader = ResponseReader::open(wire, request, authentication, true, keep).await?;
+        WriteProgress::Sent.report(self.request(), self.authenticator.write_observer);
         if records {
             self.reader.record();
         }

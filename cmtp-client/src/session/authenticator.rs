@@ -14,6 +14,7 @@ use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::identity::token_source::TokenSource;
 use crate::message::ending::Ending;
+use crate::message::progress::WriteObserver;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::verifier::Expected;
 use crate::quic::authentication::Authentication;
@@ -44,6 +45,7 @@ pub(crate) struct Authenticator {
     /// Held during a login or renewal, so that concurrent calls wait for its result.
     session_lock: Mutex<()>,
     pub(super) log_gate: LogGate,
+    pub(crate) write_observer: Option<WriteObserver>,
 }
 
 impl Authenticator {
@@ -76,6 +78,7 @@ impl Authenticator {
             renew_at: AtomicU64::new(if tokens.has_file() { next_reload() } else { u64::MAX }),
             session_lock: Mutex::default(),
             log_gate: LogGate::default(),
+            write_observer: None,
         };
         if let Some(token) = &token {
             authenticator.show(token);

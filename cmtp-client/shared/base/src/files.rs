@@ -62,6 +62,36 @@ pub fn write_whole(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<
     }
 }
 
+/// Checks that [`write_whole`] can replace `path` now, without changing it. A device or a pipe passes.
+///
+/// # Errors
+/// The error that the write would have.
+pub fn check_writable(path: &Path) -> io::Result<()> {
+    let is_file = match fs::metadata(path) {
+        Ok(found) if found.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
+        Ok(found) if !found.is_file() || is_descriptor(path) => return Ok(()),
+        Ok(_) => true,
+        // A name that ends in a slash can only be a directory.
+        Err(error)
+            if error.kind() != io::ErrorKind::NotFound || path.to_string_lossy().ends_with('/') =>
+        {
+            return Err(error);
+        }
+        Err(_) => false,
+    };
+    let linked = fs::read_link(path).map(|to| directory_of(path).join(to));
+    let directory = directory_of(linked.as_deref().unwrap_or(path));
+    let probe = tempfile::Builder::new().prefix(TEMP_PREFIX).tempfile_in(directory);
+    // A full disk may still create an empty file.
+    match probe.and_then(|mut file| file.write_all(&[0])) {
+        Err(_) if linked.as_deref().is_ok_and(is_descriptor) => Ok(()),
+        Err(error) if is_file && CAN_NOT_REPLACE.contains(&error.kind()) => {
+            File::options().write(true).open(path).map(drop)
+        }
+        probed => probed,
+    }
+}
+
 /// Like [`write_whole`] for an existing regular file, but fails if a rename can't replace it.
 ///
 /// # Errors

@@ -12,7 +12,7 @@ use cmtp_codec::fleet::Pin;
 
 use crate::exit::{Failure, Outcome};
 use crate::terminal::{self, say};
-use crate::{did_web, https, unlocked};
+use crate::{did_web, https, unlocked, writes};
 
 /// The `--as` option.
 #[derive(Args)]
@@ -117,6 +117,7 @@ fn options() -> CallerOptions {
     });
     options.notify = Some(|notice| say!("cmtp: {notice}"));
     options.inform = options.notify;
+    options.write_observer = writes::observer();
     options
 }
 

@@ -7,6 +7,7 @@ use anyhow::{Context, Error};
 use cmtp_client::program::{Shutdown, StopSignal};
 
 use crate::terminal::say;
+use crate::writes;
 
 /// An exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +15,7 @@ pub(crate) enum Exit {
     Success = 0,
     /// A response with a status of 400 or more.
     Rejected = 1,
+    /// No write was sent.
     Usage = 2,
     /// A connection or trust error.
     NoNode = 3,
@@ -23,6 +25,8 @@ pub(crate) enum Exit {
     NotAuthentic = 5,
     /// A stream was cut before its end.
     Cut = 6,
+    /// A local error after a write was sent, which has run or may have.
+    AfterWrite = 7,
     /// SIGHUP. Shells report a signal as 128 plus its number.
     HungUp = 129,
     /// SIGINT.
@@ -123,7 +127,7 @@ pub(crate) fn report(outcome: Outcome) -> ExitCode {
         failure.print();
         failure.exit
     });
-    ExitCode::from(exit as u8)
+    ExitCode::from(writes::conclude(exit) as u8)
 }
 
 /// Formats an error and its causes, skipping any cause that the text already contains.

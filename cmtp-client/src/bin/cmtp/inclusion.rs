@@ -65,7 +65,7 @@ pub(crate) async fn with_receipt(
             _ => {
                 return Err(Failure::invalid(anyhow!(
                     "the policy's witnesses have not signed a checkpoint with this entry, or \
-                     the policy does not list the node's current log; the response is not saved"
+                     the policy does not list the node's current log"
                 )));
             }
         }

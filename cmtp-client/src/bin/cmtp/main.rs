@@ -24,12 +24,14 @@ mod inclusion;
 mod output;
 mod passphrase;
 mod peer;
+mod proof_file;
 mod receipts;
 mod rejection;
 mod remote;
 mod stamps;
 mod terminal;
 mod unlocked;
+mod writes;
 
 use std::process::ExitCode;
 
@@ -176,6 +178,7 @@ Exit codes:
   4    Verification failed; the message names the layer
   5    Consistent, but not tied to a trusted node
   6    A stream was cut before its end
+  7    A local error, such as a full disk, after a write was sent; the write has run or may have
   129  Stopped by SIGHUP
   130  Stopped by Ctrl-C (SIGINT)
   143  Stopped by SIGTERM";
@@ -188,6 +191,13 @@ fn main() -> ExitCode {
     }
     let Cmtp { color, command } =
         parse_with(with_headings(cmtp_client::manual::command::<Cmtp>(), HEADINGS));
+    // These run until they are stopped. Their writes are safe to repeat, or report their own outcomes.
+    if !matches!(
+        command,
+        Command::Bench(_) | Command::Door(_) | Command::Jetstream(_) | Command::Sub(_)
+    ) {
+        writes::follow();
+    }
     let outcome = match command {
         Command::Audit(audit) => audit.run(color),
         Command::Bench(bench) => bench.run(),

@@ -38,21 +38,12 @@ impl<'a> Remote<'a> {
         first: Request,
         mut next: impl FnMut(&Answer) -> anyhow::Result<Option<Request>>,
     ) -> Outcome {
-        self.connect(target, async |caller, channel| {
+        self.run(target, async |channel| {
             let mut pending = Some(first);
             while let Some(request) = pending {
-                let response = channel.call(request).await.map_err(failed_write)?;
-                if let Some(rejection) = Rejection::of(&response) {
-                    rejection.show(
-                        caller,
-                        &peer::target_at(channel.peer(), target)?,
-                        channel.node().await,
-                    );
-                    return Ok(Exit::Rejected);
-                }
-                pending = next(&response)?;
+                pending = next(&check_write(target, channel.call(request).await)?)?;
             }
-            Ok(Exit::Success)
+            Ok(())
         })
     }
 

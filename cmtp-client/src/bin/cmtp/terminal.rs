@@ -85,15 +85,30 @@ pub(crate) struct BodyOut {
     ends_line: bool,
     /// The start of a character that the next part has to complete.
     incomplete: Vec<u8>,
+    /// The first error, which waits for the end so that the caller can still save the proof.
+    failure: Option<anyhow::Error>,
 }
 
 impl BodyOut {
     pub(crate) fn new() -> Self {
-        Self { is_terminal: io::stdout().is_terminal(), ends_line: true, incomplete: Vec::new() }
+        Self {
+            is_terminal: io::stdout().is_terminal(),
+            ends_line: true,
+            incomplete: Vec::new(),
+            failure: None,
+        }
     }
 
-    /// Writes a part. Returns whether the reader is still there.
-    pub(crate) fn write(&mut self, part: &[u8]) -> anyhow::Result<bool> {
+    /// Writes a part. Returns whether the output takes more. [`BodyOut::end`] reports an error.
+    pub(crate) fn write(&mut self, part: &[u8]) -> bool {
+        self.failure.is_none()
+            && self.try_write(part).unwrap_or_else(|error| {
+                self.failure = Some(error);
+                false
+            })
+    }
+
+    fn try_write(&mut self, part: &[u8]) -> anyhow::Result<bool> {
         if !self.is_terminal {
             self.ends_line = part.last().map_or(self.ends_line, |last| *last == b'\n');
             return write_on(part);
@@ -112,6 +127,9 @@ impl BodyOut {
 
     /// Ends the line that the last part left open.
     pub(crate) fn end(mut self) -> anyhow::Result<()> {
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
         if !self.is_terminal {
             return Ok(());
         }
@@ -198,8 +216,12 @@ pub(crate) fn read_file(path: &str, max: u64) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Checks that the directory of an output file exists. Call it before sending the request.
-pub(crate) fn check_parent_dir(option: &str, path: &Path) -> anyhow::Result<()> {
+/// Checks that an output is a file in an existing directory. Call it before sending the request.
+pub(crate) fn check_output(option: &str, path: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        path != Path::new("-"),
+        "{option} -: this can't go to standard output; pass a file name (./- for a file called -)"
+    );
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     match directory.filter(|directory| !directory.is_dir()) {
         Some(missing) => anyhow::bail!(

@@ -25,6 +25,7 @@ use crate::connect::Patience;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::ReceiptLevel;
+use crate::proof_file::ProofFile;
 use crate::rejection::note_open_write;
 use crate::terminal::{self, say};
 use crate::{connect, peer};
@@ -121,7 +122,8 @@ pub(crate) struct Call {
     /// Save the request and response to a file that `cmtp verify` can check offline.
     #[arg(long, value_name = "FILE.cmtp")]
     save: Option<PathBuf>,
-    /// Receipt to wait for and to include in --save; exits 4 if it does not arrive.
+    /// Receipt to wait for and to include in --save; exits 4 if it does not arrive. The proof of a
+    /// write is then saved without it.
     #[arg(long, value_enum, default_value_t = ReceiptLevel::Promise)]
     receipt: ReceiptLevel,
     /// Witnesses for --receipt witnessed, as a C2SP tlog-policy file.
@@ -158,11 +160,10 @@ impl Call {
         let target = self.target()?;
         self.fields = self.fields.into_iter().map(|field| target.header(field)).collect();
         let is_api = target.is_api();
-        for (option, path) in [("--save", &self.save), ("--pending", &self.pending)] {
-            if let Some(path) = path.as_deref() {
-                terminal::check_parent_dir(option, path)?;
-            }
+        if let Some(path) = &self.pending {
+            terminal::check_output("--pending", path)?;
         }
+        let file = ProofFile::new(self.save.as_deref())?;
         let called = target.fqmn().clone();
         let state_request = self.state_request(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
@@ -176,7 +177,7 @@ impl Call {
             .enable_all()
             .build()
             .context("can't start the runtime")?;
-        runtime.block_on(async {
+        let outcome = runtime.block_on(async {
             let started = Instant::now();
             let connecting = self.connect(&caller);
             let mut shutdown = catch_signals()?;
@@ -207,10 +208,12 @@ impl Call {
                 style,
                 policy,
                 until,
+                file: &file,
             };
             let exchange = self.exchange(&context, request, pending);
             // Dropping the exchange cancels it, and `close` waits until the node has been told.
             let outcome = shutdown.or(exchange).await;
+            self.report_pending();
             let node = channel.node().await;
             channel.close().await;
             match outcome {
@@ -243,7 +246,8 @@ impl Call {
                 Ok(Err(failure)) => Err(failure),
                 Err(signal) => Ok(Exit::stopped_by(signal)),
             }
-        })
+        });
+        file.finish(outcome)
     }
 
     fn target(&self) -> anyhow::Result<CallTarget> {
@@ -387,10 +391,11 @@ Environment:
 Exit codes:
   0    Verified response with a status below 400
   1    Verified response with a status of 400 or more; standard error has advice
-  2    Invalid command line, or a problem with a file that it names
+  2    Invalid command line, or a problem with a file that it names; no write was sent
   3    The node is unreachable, or is not the expected one
   4    Verification failed, the receipt is unavailable, or the node's log is inconsistent
   6    The stream was cut before its end; standard error has the cause
+  7    Printing or saving failed after a write was sent; the write has run or may have
   130  Stopped by Ctrl-C";
 
 const TOKEN_LIFETIME_HINT: &str =

@@ -122,7 +122,7 @@ impl MakeClaim {
     }
 
     fn check_options(&self) -> anyhow::Result<()> {
-        terminal::check_parent_dir("--output", &self.output)?;
+        terminal::check_output("--output", &self.output)?;
         ensure!(
             !verify::is_proof(&self.output),
             "--output would replace a proof; pass another name"

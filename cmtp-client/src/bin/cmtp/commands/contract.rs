@@ -23,7 +23,7 @@ use crate::exit::Outcome;
 ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada
 ///
 /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
-/// error.
+/// error, 7 local error after the write.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Contract {
@@ -37,7 +37,7 @@ pub(crate) enum Contract {
     ///   cmtp contract call cmtp://127.0.0.1/coin '{"burn":{"amount":"40"}}'
     ///
     /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
-    /// error.
+    /// error, 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Call(call::Call),
     /// Query a contract without changing it.
@@ -62,14 +62,16 @@ pub(crate) enum Contract {
     ///
     ///   cmtp contract pause cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
+    /// local error after the write.
     #[command(verbatim_doc_comment)]
     Pause(manage::ContractArgs),
     /// Resume a paused contract.
     ///
     ///   cmtp contract resume cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
+    /// local error after the write.
     #[command(verbatim_doc_comment)]
     Resume(manage::ContractArgs),
 }

@@ -73,7 +73,7 @@ pub(crate) struct Disclose {
 
 impl Disclose {
     pub(crate) fn run(self) -> Outcome {
-        terminal::check_parent_dir("--output", &self.output)?;
+        terminal::check_output("--output", &self.output)?;
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         // Never pass on an invalid exchange.

@@ -72,7 +72,7 @@ enum Kind {
 
 impl Export {
     pub(crate) fn run(self) -> Outcome {
-        terminal::check_parent_dir("--output", &self.output)?;
+        terminal::check_output("--output", &self.output)?;
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         if fs::canonicalize(&self.file)
             .is_ok_and(|it| fs::canonicalize(&self.output).is_ok_and(|output| output == it))

@@ -24,7 +24,8 @@ use crate::terminal::{self, say};
 ///   cmtp pub cmtp://127.0.0.1/alarms:kitchen fire
 ///   cmtp pub cmtp://127.0.0.1/readings --lines < readings.txt
 ///
-/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
+/// local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Pub {

@@ -60,7 +60,7 @@ pub(crate) struct Get {
 ///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30s
 ///
 /// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
-/// error.
+/// error, 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Put {
@@ -93,7 +93,8 @@ struct NewValue {
 ///
 ///   cmtp del cmtp://127.0.0.1/0x001:color
 ///
-/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error, 7
+/// local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Del {
@@ -188,7 +189,7 @@ impl Get {
                 return Ok(None);
             }
             let mut out = BodyOut::new();
-            out.write(&body)?;
+            out.write(&body);
             out.end()?;
             Ok(None)
         })

@@ -86,7 +86,7 @@ impl Replay {
             return with_stack(|| execute(&replay, journal, self.format));
         }
         if let Some(path) = &self.html {
-            terminal::check_parent_dir("--html", path)?;
+            terminal::check_output("--html", path)?;
             let page = page_with_download(&replay, &download_name(&self.file), &bytes);
             let written = write_whole(path, page.as_bytes(), Existing::Replace);
             written.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;

@@ -88,7 +88,7 @@ impl Show {
             return Err(anyhow!("--save and --body take one entry, not {count}").into());
         }
         if let Some(path) = &self.save {
-            terminal::check_parent_dir("--save", path)?;
+            terminal::check_output("--save", path)?;
         }
         let wanted = Vec::from_iter(self.entries.iter().map(|it| it.0));
         self.choose_node(&wanted)?;
@@ -202,7 +202,7 @@ fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {
         terminal::say!("cmtp: warning: the input has no last piece, so it may be incomplete");
     }
     let mut out = BodyOut::new();
-    out.write(part.body.as_deref().unwrap_or_default())?;
+    out.write(part.body.as_deref().unwrap_or_default());
     Ok(out.end()?)
 }
 

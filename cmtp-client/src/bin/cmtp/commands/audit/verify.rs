@@ -205,7 +205,7 @@ impl Verify {
         };
         let signer = match &self.report {
             Some(path) => {
-                terminal::check_parent_dir("--report", path)?;
+                terminal::check_output("--report", path)?;
                 Some(signer(&self.persona, options.home.as_ref())?)
             }
             None => None,

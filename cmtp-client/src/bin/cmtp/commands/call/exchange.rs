@@ -9,8 +9,7 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use cmtp_client::evidence::EvidenceSource;
 use cmtp_client::{
-    Answer, CallError, Channel, ChannelError, Existing, Pending, PreparedRequest, Request,
-    Streaming, Style, write_whole,
+    Answer, CallError, Channel, ChannelError, Pending, PreparedRequest, Request, Streaming, Style,
 };
 use cmtp_codec::log::Policy;
 use cmtp_codec::{LogInclusion, Replay, Verified};
@@ -21,6 +20,7 @@ use crate::commands::call::secrets::Routes;
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::inclusion::{self, ReceiptLevel};
+use crate::proof_file::ProofFile;
 use crate::rejection::{Rejection, UNKNOWN, failed, failed_write};
 use crate::terminal::{self, BodyOut, say};
 
@@ -32,6 +32,7 @@ pub(super) struct CallContext<'a> {
     pub(super) policy: Option<&'a Arc<Policy>>,
     /// Deadline for the start of the response, without `--retry`.
     pub(super) until: Instant,
+    pub(super) file: &'a ProofFile<'a>,
 }
 
 impl CallContext<'_> {
@@ -105,13 +106,10 @@ impl Call {
             (None, None) => None,
         };
         if let Some(pending) = pending {
-            let response = self.send(context, pending.request()).await.map_err(failed);
-            let response = response.inspect_err(|_| self.report_pending())?;
+            let response = self.send(context, pending.request()).await.map_err(failed)?;
             let result = self.show(context, &response).await?;
             let path = self.pending.as_deref().unwrap_or(Path::new("")).display().to_string();
-            if !pending.settle(&response).with_context(|| path)? {
-                self.report_pending();
-            }
+            pending.settle(&response).with_context(|| path)?;
             return Ok(result);
         }
         if self.retry.is_some() {
@@ -160,16 +158,18 @@ impl Call {
         {
             has_started |= chunk.is_sealed();
             if chunk.is_sealed() && !self.json {
-                let is_read = out.write(&chunk.data)?;
+                let is_read = out.write(&chunk.data);
                 if !is_read && !whole && !streaming.is_over() {
-                    // The reader is gone, as after `| head`.
+                    // The reader is gone, as after `| head`, or the output has failed.
+                    out.end()?;
                     return Ok(CallResult::Complete);
                 }
                 entries.take(&chunk.data);
             }
         }
         let ending = streaming.finish().await.map_err(|error| failed(error, has_started));
-        self.end_body(out, ending.as_ref().is_ok_and(|it| it.is_success() && !it.is_cut()))?;
+        let printed =
+            self.end_body(out, ending.as_ref().is_ok_and(|it| it.is_success() && !it.is_cut()));
         let ending = ending?;
         let result = match Rejection::of_ending(&ending) {
             Some(rejection) => CallResult::Rejected(rejection),
@@ -185,18 +185,20 @@ impl Call {
         if let Some(response) = ending.into_answer() {
             self.report(context, &response).await?;
         }
+        printed?;
         Ok(result)
     }
 
     /// Prints a buffered response.
     async fn show(&self, context: &CallContext<'_>, response: &Answer) -> Outcome<CallResult> {
+        let mut out = BodyOut::new();
         if let Some(body) = response.body().filter(|_| !self.json) {
-            let mut out = BodyOut::new();
-            out.write(&body)?;
-            self.end_body(out, response.is_success() && !response.is_cut())?;
+            out.write(&body);
         }
+        let printed = self.end_body(out, response.is_success() && !response.is_cut());
         context.state_request.print_note(response.status(), response.fields());
         self.report(context, response).await?;
+        printed?;
         let result = match Rejection::of(response) {
             Some(rejection) => CallResult::Rejected(rejection),
             None if response.is_cut() => CallResult::cut(response.cut_because()),
@@ -213,19 +215,22 @@ impl Call {
 
     /// Waits for the receipt, then handles `--verbose`, `--save` and `--json`.
     async fn report(&self, context: &CallContext<'_>, response: &Answer) -> Outcome<()> {
-        let CallContext { channel, policy, style, .. } = *context;
+        let CallContext { channel, policy, style, file, .. } = *context;
+        // A write can't be repeated for its proof, so that is saved even without the receipt.
+        if self.receipt != ReceiptLevel::Promise && context.state_request.target.is_write() {
+            file.hold(|| response.to_saved().to_stored());
+        }
         let limit = Duration::from_secs(self.retry.unwrap_or(self.timeout));
         if self.receipt != ReceiptLevel::Promise && has_no_entry(response.replay()) {
             return Err(Failure::invalid(anyhow!(
-                "the node did not log this response, so there is no proof of it; the response is \
-                 not saved"
+                "the node did not log this response, so there is no proof of it"
             )));
         }
         let source = EvidenceSource::Quic(channel.clone());
         let receipted =
             inclusion::with_receipt(&source, response.replay(), self.receipt, policy, limit)
                 .await?;
-        self.print_proof(&receipted, response.secrets(), style)
+        self.print_proof(&receipted, response.secrets(), style, file)
     }
 
     /// Handles `--verbose`, `--save` and `--json`.
@@ -234,6 +239,7 @@ impl Call {
         replay: &Verified<Replay>,
         secrets: impl Iterator<Item = (&'a str, &'a Bytes)>,
         style: Style,
+        file: &ProofFile<'_>,
     ) -> Outcome<()> {
         if self.verbose {
             let tree = terminal::fitted(&io::stderr(), cmtp_client::tree(replay, style));
@@ -242,15 +248,11 @@ impl Call {
                 say!("secret   {name}: {}", terminal::printable(&String::from_utf8_lossy(value)));
             }
         }
-        if let Some(path) = &self.save {
-            let file = replay.to_saved().to_stored();
-            write_whole(path, &file, Existing::Replace)
-                .with_context(|| path.display().to_string())?;
-        }
+        let saved = file.save(|| replay.to_saved().to_stored());
         if self.json {
             terminal::write_json(&cmtp_client::json(replay))?;
         }
-        Ok(())
+        Ok(saved?)
     }
 }
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use clap::ColorChoice;
 use cmtp_client::evidence::EvidenceSource;
 use cmtp_client::https::{
     HeaderName, HeaderValue, HttpsError, HttpsNode, HttpsRequest, HttpsResponse, HttpsUrl,
     ProvedResponse,
 };
-use cmtp_client::{CallTargetError, Existing, write_whole};
+use cmtp_client::{CallTargetError, Existing, WriteProgress, write_whole};
 use cmtp_codec::http::{is_reserved, is_safe_method, is_signature, is_supported_method};
 use cmtp_codec::log::Policy;
 use cmtp_codec::{Frame, KeyList, Layer, Link, StoredHeader, Unverified};
@@ -22,14 +22,22 @@ use crate::commands::call::Call;
 use crate::connect::block_on;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::{self, ReceiptLevel};
+use crate::proof_file::ProofFile;
 use crate::rejection::UNKNOWN;
 use crate::terminal::{self, BodyOut, say};
+use crate::writes;
 
 impl Call {
     pub(super) fn call_https(&self, url: &HttpsUrl, color: ColorChoice) -> Outcome {
         let mut request = self.https_request(url)?;
         request.patience = Some(Duration::from_secs(self.timeout));
+        let file = ProofFile::new(self.save.as_deref())?;
         let is_write = !is_safe_method(request.method.as_str());
+        let report = |progress| {
+            if is_write {
+                writes::record(ID, progress);
+            }
+        };
         let failure = |error: HttpsError| {
             let is_unknown = is_write && error.may_have_arrived();
             let failure = crate::https::failure(error);
@@ -42,9 +50,14 @@ impl Call {
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let starting = async {
             let node = self.caller.open_https(url).await?;
-            Outcome::Ok((node.call(request).await, node))
+            report(WriteProgress::Sent);
+            let response = node.call(request).await;
+            if response.as_ref().is_err_and(|error| !error.may_have_arrived()) {
+                writes::forget(ID);
+            }
+            Outcome::Ok((response, node))
         };
-        block_on(async {
+        let outcome = block_on(async {
             let mut shutdown = catch_signals()?;
             let (response, node) = match shutdown.or(starting).await {
                 Ok(started) => started?,
@@ -73,28 +86,38 @@ impl Call {
                     read.stored.extend_from_slice(&part.stored);
                     read.is_final = part.is_final;
                 }
-                self.save_read(&response, &read)?;
+                self.save_read(&response, &read, &file)?;
                 let failure = Failure::invalid(anyhow!(cause));
                 return Err(if is_write { failure.with_advice(UNKNOWN) } else { failure });
             }
             let mut read = Read::default();
             let printed = shutdown.or(self.print_body(&mut response, &mut read)).await;
+            match &read.last {
+                None if read.is_final => report(WriteProgress::Succeeded),
+                Some(last)
+                    if last.refuses() && last.value(FieldIndex::OUTCOME_UNKNOWN).is_none() =>
+                {
+                    report(WriteProgress::Rejected);
+                }
+                _ => {}
+            }
             // No failure and no signal may cost the proof of what was printed.
-            self.save_read(&response, &read)?;
+            self.save_read(&response, &read, &file)?;
             match printed {
                 Ok(printed) => printed?.map_err(failure)?,
                 Err(signal) => return Ok(Exit::stopped_by(signal)),
             }
             if read.is_final && !read.stored.is_empty() {
                 let finishing =
-                    self.finish_proof(&node, &response, read.stored, policy.as_ref(), color);
+                    self.finish_proof(&node, &response, read.stored, policy.as_ref(), color, &file);
                 match shutdown.or(finishing).await {
                     Ok(finished) => finished?,
                     Err(signal) => return Ok(Exit::stopped_by(signal)),
                 }
             }
             Ok(read.last.map_or(Exit::Success, |last| exit_after(&last, is_write)))
-        })
+        });
+        file.finish(outcome)
     }
 
     fn https_request(&self, url: &HttpsUrl) -> anyhow::Result<HttpsRequest> {
@@ -107,9 +130,6 @@ impl Call {
             !url.path().starts_with("/.cmtp/"),
             "this is a link to a proof; download it with `cmtp collect`"
         );
-        if let Some(path) = &self.save {
-            terminal::check_parent_dir("--save", path)?;
-        }
         let mut request = HttpsRequest::new(method.parse()?, url.clone());
         for field in &self.fields {
             let name = field.name.as_str();
@@ -144,8 +164,9 @@ impl Call {
             read.stored.extend_from_slice(if is_kept { &part.stored } else { &[] });
             read.is_final = part.is_final;
             for body in part.bodies().filter(|_| !self.json) {
-                // The reader is gone, as after `| head`.
-                if !out.write(body)? && !is_kept && !part.is_final {
+                // The reader is gone, as after `| head`, or the output has failed.
+                if !out.write(body) && !is_kept && !part.is_final {
+                    out.end()?;
                     return Ok(Ok(()));
                 }
             }
@@ -169,6 +190,7 @@ impl Call {
         stored: BytesMut,
         policy: Option<&Arc<Policy>>,
         color: ColorChoice,
+        file: &ProofFile<'_>,
     ) -> Outcome<()> {
         let root = response.keys().map(|it| it.root);
         let message = Unverified::from_stored(stored.freeze()).map_err(Failure::invalid)?;
@@ -176,16 +198,26 @@ impl Call {
         let source = EvidenceSource::Https(node.clone());
         let limit = Duration::from_secs(self.timeout);
         let replay = inclusion::with_receipt(&source, &replay, self.receipt, policy, limit).await?;
-        self.print_proof(&replay, response.secrets().iter(), terminal::style(&io::stderr(), color))
+        self.print_proof(
+            &replay,
+            response.secrets().iter(),
+            terminal::style(&io::stderr(), color),
+            file,
+        )
     }
 
-    /// Writes `--save`. Without a final seal, it writes the sealed part, the key list and the link beside that name.
-    fn save_read(&self, response: &ProvedResponse, read: &Read) -> anyhow::Result<()> {
+    /// Gives `file` its proof. Without a final seal, writes the sealed part, the key list and the link beside it.
+    fn save_read(
+        &self,
+        response: &ProvedResponse,
+        read: &Read,
+        file: &ProofFile<'_>,
+    ) -> anyhow::Result<()> {
         let Some(path) = &self.save else { return Ok(()) };
         let stored = &read.stored[..];
         if read.is_final {
-            return write_whole(path, stored, Existing::Replace)
-                .with_context(|| path.display().to_string());
+            file.hold(|| Bytes::copy_from_slice(stored));
+            return Ok(());
         }
         // [STO-12]
         let (header, frames) = stored.split_at(stored.len().min(StoredHeader::LENGTH));
@@ -234,4 +266,6 @@ fn exit_after(last: &Layer, is_write: bool) -> Exit {
     if last.status >= Status::BAD_REQUEST { Exit::Rejected } else { Exit::Success }
 }
 
+/// Replaces the message ID of the one request, which only its response has.
+const ID: [u8; 16] = [0; 16];
 const NO_RETRY: &str = "--retry and --pending need a cmtp:// URL; over HTTPS, a second attempt would run a write twice";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use cmtp_client::contracts::{message_target, method_target};
-use cmtp_client::{Answer, Existing, Request, text, write_whole};
+use cmtp_client::{Answer, Request, text};
 use cmtp_codec::Fqmn;
 use cmtp_contract::check_message;
 use cmtp_spec::limits;
@@ -16,8 +16,9 @@ use crate::caller::CallerArgs;
 use crate::endpoint::Endpoint;
 use crate::exit::Outcome;
 use crate::output::Format;
+use crate::proof_file::ProofFile;
 use crate::remote::{Remote, check_write, parse_target};
-use crate::terminal::{self, BodyOut};
+use crate::terminal::BodyOut;
 
 #[derive(Args)]
 pub(crate) struct Call {
@@ -42,28 +43,16 @@ pub(crate) struct Call {
 
 impl Call {
     pub(super) fn run(self, opcode: &str) -> Outcome {
-        self.save.iter().try_for_each(|path| terminal::check_parent_dir("--save", path))?;
+        let file = ProofFile::new(self.save.as_deref())?;
         let (target, request) = self.request(opcode)?;
-        Remote::new(&self.caller, &self.url).run(&target, async |channel| {
+        let outcome = Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let response = channel.call(request).await;
-            let saved = match &response {
-                Ok(response) => self.save(response),
-                Err(_) => Ok(()),
-            };
-            let response = check_write(&target, response).inspect_err(|_rejected| {
-                if let Err(error) = &saved {
-                    terminal::write_error(format_args!("warning: {error:#}"));
-                }
-            })?;
-            print(&response, self.format)?;
-            Ok(saved.context("the call succeeded")?)
-        })
-    }
-
-    fn save(&self, response: &Answer) -> anyhow::Result<()> {
-        let Some(path) = &self.save else { return Ok(()) };
-        write_whole(path, &response.to_saved().to_stored(), Existing::Replace)
-            .with_context(|| format!("the exchange was not saved to {}", path.display()))
+            if let Ok(response) = &response {
+                file.hold(|| response.to_saved().to_stored());
+            }
+            Ok(print(&check_write(&target, response)?, self.format)?)
+        });
+        file.finish(outcome)
     }
 
     fn request(&self, opcode: &str) -> anyhow::Result<(Fqmn, Request)> {
@@ -96,7 +85,7 @@ fn print(response: &Answer, format: Format) -> anyhow::Result<()> {
         });
     }
     let mut out = BodyOut::new();
-    out.write(&body)?;
+    out.write(&body);
     out.end()
 }
 

@@ -30,7 +30,7 @@ use crate::terminal::{self, printable};
 ///     --reads 0xA:coin:balance
 ///
 /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
-/// error.
+/// error, 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Deploy {
@@ -57,7 +57,7 @@ pub(crate) struct Deploy {
 ///   cmtp contract upgrade cmtp://127.0.0.1/greeter greeter --version 1.1.0
 ///
 /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
-/// error.
+/// error, 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Upgrade {

@@ -49,7 +49,7 @@ pub(crate) struct Revoke {
 impl Revoke {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         if let Some(file) = self.file.as_deref() {
-            terminal::check_parent_dir("--file", file)?;
+            terminal::check_output("--file", file)?;
         }
         let keyring = id::load(home)?;
         let now = clock::now();

@@ -1,7 +1,7 @@
 //! `cmtp id export` and `cmtp id import`.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
@@ -62,15 +62,9 @@ pub(crate) struct Import {
 
 impl Export {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        if self.output == Path::new("-") {
-            return Err(Failure::usage(anyhow!(
-                "--output -: a secret is not written to standard output; pass a file name (./- \
-                 for a file called -)"
-            )));
-        }
         let keyring = id::load(home)?;
         keyring.persona(Some(&self.name)).map_err(Failure::usage)?;
-        terminal::check_parent_dir("--output", &self.output)?;
+        terminal::check_output("--output", &self.output)?;
         let passphrase = passphrase::for_new_file(self.no_passphrase)?;
         let bytes = keyring.export(&self.name, passphrase.as_ref()).map_err(Failure::usage)?;
         let path = self.output.display();

@@ -47,7 +47,7 @@ use crate::terminal::{self, say};
 /// You need write access to each key, and to the parent address in the URL, such as 0x001.
 ///
 /// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
-/// error.
+/// error, 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Batch {

@@ -16,7 +16,7 @@ use crate::terminal;
 
 /// Writes the page to `path`, and prints its SHA-256 in the format of `sha256sum`.
 pub(super) fn write(path: &Path, format: Format) -> Outcome {
-    terminal::check_parent_dir("--page", path)?;
+    terminal::check_output("--page", path)?;
     let name = path.display().to_string();
     if is_proof(path) {
         return Err(Failure::usage(anyhow!(
