@@ -140,7 +140,7 @@ fn untrusted_control_characters_do_not_reach_the_terminal() {
         assert!(output.status.success() && !output.stdout.contains(&0x9b), "{line}: {output:?}");
         output.out()
     };
-    shown(&format!("put ~0x001:raw @{}", raw.display()));
+    shown(&format!("call ~0xSW:0x001:raw --data @{}", raw.display()));
     assert!(shown("get ~0x001:raw").contains("3 bytes of binary data"));
     shown("pub ~news \u{9b}2J");
     shown("put ~0x001:\u{9b}2J \u{9b}2J");

@@ -65,7 +65,7 @@ async fn sigterm_stops_a_command_that_is_blocked_on_a_full_pipe() {
         cmtp.args([command, &node.url("large"), "--token", &token]);
         cmtp
     };
-    stdout_of(cmtp("pub").arg(format!("@{}", event.display())));
+    stdout_of(cmtp("pub").arg("@-").stdin(fs::File::open(event).unwrap()));
     let mut sub = cmtp("sub").args(["--from", "1"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut output = BufReader::new(sub.stdout.take().unwrap());
     assert!(!output.fill_buf().unwrap().is_empty());

@@ -91,7 +91,10 @@ impl CallerArgs {
 fn is_given(option: &str) -> bool {
     let all = Vec::from_iter(std::env::args_os());
     // Only a body may look like an option.
-    let own = all.windows(2).filter(|it| it[0] != "-d" && it[0] != "--data").map(|it| &it[1]);
+    let own = all
+        .windows(2)
+        .filter(|it| !["-d", "--data", "--data-raw"].iter().any(|name| it[0] == *name))
+        .map(|it| &it[1]);
     own.take_while(|it| *it != "--")
         .any(|it| it.to_string_lossy().split('=').next() == Some(option))
 }

@@ -21,6 +21,7 @@ mod header;
 mod http;
 mod https;
 mod inclusion;
+mod input;
 mod output;
 mod passphrase;
 mod peer;

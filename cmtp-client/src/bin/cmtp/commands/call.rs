@@ -25,6 +25,7 @@ use crate::connect::Patience;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::ReceiptLevel;
+use crate::input::read_data;
 use crate::proof_file::ProofFile;
 use crate::rejection::note_open_write;
 use crate::terminal::{self, say};
@@ -108,13 +109,16 @@ pub(crate) struct Call {
     /// Request body: text, @FILE, or @- for standard input.
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true)]
     data: Option<String>,
+    /// Request body, as it is: @ names no file.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with = "data")]
+    data_raw: Option<String>,
     /// Method for an HTTP service, such as PUT or DELETE [default: GET for a read, POST for a
     /// write]
     #[arg(short = 'X', long, value_parser = http::method)]
     method: Option<String>,
     /// Remove the target's value from State, as `-X DELETE` does. Otherwise, a write without a
     /// body removes nothing.
-    #[arg(long, conflicts_with = "data")]
+    #[arg(long, conflicts_with_all = ["data", "data_raw"])]
     delete: bool,
     /// Request field, such as 'accept: text/plain' or 'if-state-version: 7'; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = header::field)]
@@ -154,6 +158,7 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn run(mut self, color: ColorChoice) -> Outcome {
+        self.check_json_option()?;
         if let Some(url) = self.url.https() {
             return self.call_https(url, color);
         }
@@ -252,9 +257,8 @@ impl Call {
 
     fn target(&self) -> anyhow::Result<CallTarget> {
         let path = &self.url.path;
-        let parse = |method| {
-            CallTarget::parse(path, method, self.data.is_some()).with_context(|| path.clone())
-        };
+        let parse =
+            |method| CallTarget::parse(path, method, self.has_body()).with_context(|| path.clone());
         let mut target = parse(self.method.as_deref())?;
         match &self.method {
             Some(method) if !target.is_api() => http::check_form(method, target.fqmn())?,
@@ -321,7 +325,7 @@ impl Call {
         }
         let is_conditional = self.fields.iter().any(state::is_version);
         let deletes = self.delete || is_conditional || self.method.as_deref() == Some("DELETE");
-        let has_body = self.data.is_some();
+        let has_body = self.has_body();
         let is_forwarded = self.url.peer().is_some();
         Ok(state::StateRequest { target, has_body, deletes, is_forwarded })
     }
@@ -347,19 +351,31 @@ impl Call {
         })
     }
 
-    /// Reads the value of `--data`.
+    const fn has_body(&self) -> bool {
+        self.data.is_some() || self.data_raw.is_some()
+    }
+
+    /// Reads the value of `--data` or `--data-raw`.
     fn body(&self) -> anyhow::Result<Option<Vec<u8>>> {
-        let Some(data) = &self.data else { return Ok(None) };
+        let Some(data) = &self.data else { return Ok(self.data_raw.clone().map(Vec::from)) };
         if is_option(data) {
             bail!(
                 "--data has no text: {data} is an option; to send it as text, write --data={data}"
             );
         }
-        Ok(Some(match data.strip_prefix('@') {
-            Some("-") => terminal::read_in(BODY_MAX)?,
-            Some(path) => terminal::read_file(path, BODY_MAX)?,
-            None => data.clone().into_bytes(),
-        }))
+        read_data(data, BODY_MAX).map(Some)
+    }
+
+    /// Rejects curl's `--json BODY`, whose body would become an argument.
+    fn check_json_option(&self) -> anyhow::Result<()> {
+        let mut after = env::args_os().skip_while(|it| it != "--json").skip(1);
+        let word = after.next().and_then(|next| self.words.iter().find(|word| next == word.as_str()));
+        ensure!(
+            !word.is_some_and(|word| word.trim_start().starts_with(['{', '[', '@'])),
+            "--json prints the response as JSON, and takes no value; to send a body, pass --data BODY \
+             -H 'content-type: application/json'; to send an argument, put --json after it"
+        );
+        Ok(())
     }
 }
 

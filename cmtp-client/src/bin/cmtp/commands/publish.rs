@@ -16,6 +16,7 @@ use crate::caller::CallerArgs;
 use crate::channels::channel_target;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::input::Text;
 use crate::remote::{Remote, check_write};
 use crate::terminal::{self, say};
 
@@ -23,20 +24,21 @@ use crate::terminal::{self, say};
 ///
 ///   cmtp pub cmtp://127.0.0.1/alarms:kitchen fire
 ///   cmtp pub cmtp://127.0.0.1/readings --lines < readings.txt
+///   cmtp pub cmtp://127.0.0.1/photos @- < photo.jpg
+///   cmtp pub cmtp://127.0.0.1/chat --data-raw "$text"
 ///
 /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
 /// local error after the write.
 #[derive(Args)]
-#[command(verbatim_doc_comment)]
+#[command(verbatim_doc_comment, mut_arg("text", |it| it.required_unless_present("lines")))]
 pub(crate) struct Pub {
     /// Channel: cmtp://HOST:PORT/CHANNEL, or CHANNEL with CMTP_URL
     url: Endpoint,
-    /// Event data: text, @FILE, or @- for standard input.
-    #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
-    event: Option<String>,
+    #[command(flatten)]
+    event: Text,
     /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines
     /// are skipped.
-    #[arg(long, conflicts_with = "event")]
+    #[arg(long, conflicts_with = "Text")]
     lines: bool,
     /// Number of lines in flight, 1 to 256. More than one is faster, but may reorder events.
     #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -65,15 +67,8 @@ impl Pub {
             }
         };
         let mut input = InputLines::new();
-        let first = match self.event.as_deref().map(|it| (it, it.strip_prefix('@'))) {
-            Some((_, Some("-"))) => terminal::read_in(limits::BODY_CEILING)?,
-            Some((_, Some(path))) => terminal::read_file(path, limits::BODY_CEILING)?,
-            Some((text, None)) => text.as_bytes().to_vec(),
-            None => match input.next_event()? {
-                Some(line) => line,
-                None => return Ok(Exit::Success),
-            },
-        };
+        let first = if self.lines { input.next_event()? } else { Some(self.event.read()?) };
+        let Some(first) = first else { return Ok(Exit::Success) };
         Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let rest = stream::iter(self.lines.then(|| input.into_stream())).flatten();
             let events = stream::iter([Ok(first)]).chain(rest);

@@ -10,7 +10,7 @@ use anyhow::Context;
 use clap::Args;
 use cmtp_client::{Change, Request, State};
 use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::{FieldIndex, limits};
+use cmtp_spec::FieldIndex;
 use data_encoding::BASE64;
 use futures::stream;
 use serde_json::json;
@@ -20,6 +20,7 @@ pub(crate) use crate::commands::state::batch::Batch;
 pub(crate) use crate::commands::state::watch::Watch;
 use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
+use crate::input::Text;
 use crate::output::Format;
 use crate::remote::{Remote, Stopped, parse_target};
 use crate::terminal::{self, BodyOut};
@@ -56,7 +57,7 @@ pub(crate) struct Get {
 /// Store a value under a key, and print the new version.
 ///
 ///   cmtp put cmtp://127.0.0.1/0x001:color blue
-///   cmtp put cmtp://127.0.0.1/0x001:photo @photo.jpg
+///   cmtp put cmtp://127.0.0.1/0x001:photo @- < photo.jpg
 ///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30s
 ///
 /// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
@@ -75,9 +76,8 @@ pub(crate) struct Put {
 /// A value, with the conditions and lifetime of its write.
 #[derive(Args)]
 struct NewValue {
-    /// Value: text, @FILE, or @- for standard input.
-    #[arg(allow_hyphen_values = true)]
-    value: String,
+    #[command(flatten)]
+    value: Text,
     /// Write only if the key has this version.
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
@@ -197,28 +197,20 @@ impl Get {
 }
 
 impl NewValue {
-    fn read(&self) -> anyhow::Result<Vec<u8>> {
-        match self.value.strip_prefix('@') {
-            Some("-") => terminal::read_in(limits::BODY_CEILING),
-            Some(path) => terminal::read_file(path, limits::BODY_CEILING),
-            None => Ok(self.value.clone().into_bytes()),
-        }
-    }
-
-    /// Returns the change that writes this value.
-    fn change(&self) -> anyhow::Result<Change> {
-        let change = conditional(Change::put(self.read()?), self.if_version);
+    /// Returns the change that writes `value` with these conditions.
+    fn change(&self, value: Vec<u8>) -> Change {
+        let change = conditional(Change::put(value), self.if_version);
         let change = if self.if_absent { change.if_absent() } else { change };
-        Ok(match self.ttl {
+        match self.ttl {
             Some(seconds) => change.expires_after(Duration::from_secs(seconds)),
             None => change,
-        })
+        }
     }
 }
 
 impl Put {
     pub(crate) fn run(self) -> Outcome {
-        self.key.write(self.new.change()?, self.format)
+        self.key.write(self.new.change(self.new.value.read()?), self.format)
     }
 }
 

@@ -123,7 +123,7 @@ impl Call {
     fn https_request(&self, url: &HttpsUrl) -> anyhow::Result<HttpsRequest> {
         ensure!(self.retry.is_none() && self.pending.is_none(), NO_RETRY);
         ensure!(self.words.is_empty(), CallTargetError::Arguments);
-        let default = if self.data.is_some() { "POST" } else { "GET" };
+        let default = if self.has_body() { "POST" } else { "GET" };
         let method = self.method.as_deref().unwrap_or(if self.delete { "DELETE" } else { default });
         ensure!(is_supported_method(method), "the method {method} can't pass a node");
         ensure!(

@@ -17,6 +17,7 @@ use crate::caller::CallerArgs;
 use crate::commands::state::{NewValue, conditional};
 use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
+use crate::input::read_data;
 use crate::output::Format;
 use crate::remote::{Remote, parse_target};
 use crate::terminal::{self, say};
@@ -24,7 +25,7 @@ use crate::terminal::{self, say};
 /// Write several keys atomically, and print their new versions.
 ///
 /// Each line is a `put` or `del`, with the same options as those commands. Words are quoted as in a
-/// shell, and # starts a comment:
+/// shell, # starts a comment, and @FILE is the content of a file:
 ///
 ///   put color blue --if-version 3
 ///   put title "Blue, mostly"
@@ -175,10 +176,14 @@ fn change(line: &str) -> anyhow::Result<Option<(String, Change)>> {
         return Ok(None);
     }
     Ok(Some(match BatchLine::try_parse_from(words).map_err(|error| explain(&error, line))? {
-        BatchLine::Put { new, .. } if new.value == "@-" => {
-            return Err(anyhow!("a batch can't read a value from standard input; use @FILE"));
+        BatchLine::Put { key, new } => {
+            let value = match new.value.text.as_deref() {
+                Some("@-") => bail!("a batch can't read a value from standard input; use @FILE"),
+                Some(text) => read_data(text, limits::BODY_CEILING)?,
+                None => new.value.read()?,
+            };
+            (key, new.change(value))
         }
-        BatchLine::Put { key, new } => (key, new.change()?),
         BatchLine::Del { key, if_version } => (key, conditional(Change::remove(), if_version)),
     }))
 }

@@ -13,7 +13,8 @@ use cmtp_view::{
 use uuid::Uuid;
 
 use crate::commands::verify::expected_body;
-use crate::{header, http, terminal, unlocked};
+use crate::input::read_data;
+use crate::{header, http, unlocked};
 
 /// The options that describe the expected request.
 #[derive(Args)]
@@ -97,11 +98,7 @@ impl ExpectedRequest {
         for header in &self.headers {
             header.field(asked.peer.is_none() && asked.target.has_path()).context("invalid -H")?;
         }
-        let body = self.data.as_deref().map(|data| match data.strip_prefix('@') {
-            Some("-") => terminal::read_in(limits::BODY_CEILING),
-            Some(path) => terminal::read_file(path, limits::BODY_CEILING),
-            None => Ok(data.as_bytes().to_vec()),
-        });
+        let body = self.data.as_deref().map(|data| read_data(data, limits::BODY_CEILING));
         let callers = match self.by {
             Some(by) => vec![by],
             None => own_personas()?,
