@@ -298,6 +298,12 @@ impl Journal {
 
 /// Checks that a file of record keys belongs to this node.
 fn check_keys(path: &Path, node: &PublicKey) -> Result<(), AuditError> {
+    // Each segment opens the file again, and seeks in it.
+    if path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir()) {
+        let cause = "the keys can't be read from a pipe; pass a regular file";
+        let source = io::Error::new(io::ErrorKind::NotSeekable, cause);
+        return Err(AuditError::Io { path: path.to_owned(), source });
+    }
     match files::read_header(path) {
         Ok(head) if head == header(node, 0) => Ok(()),
         Err(source) if source.kind() != io::ErrorKind::UnexpectedEof => {

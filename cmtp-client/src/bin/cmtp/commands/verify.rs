@@ -99,8 +99,8 @@ use crate::{did_web, inclusion, terminal};
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// Files from `cmtp call --save`, a proof link, `cmtp export` or `cmtp claim`. With several, the worst result sets the exit
-    /// code: 4, then 2, then 5.
+    /// Files from `cmtp call --save`, a proof link, `cmtp export` or `cmtp claim`, or - for standard input. With several,
+    /// the worst result sets the exit code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
     /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet; may be repeated [default: every node in CMTP_HOME/known_nodes]
@@ -148,6 +148,12 @@ impl Verify {
         }
         check_known_nodes(self.pin.first())?;
         self.authorities.check_files(&self.files)?;
+        if self.files.iter().filter(|it| *it == "-").count() + self.expected.stdin_readers() > 1 {
+            return Err(anyhow!(
+                "standard input can be read only once; pass a file for the other input"
+            )
+            .into());
+        }
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {
             return self.verify_file(file, matcher.as_ref(), color);
@@ -172,7 +178,10 @@ impl Verify {
         matcher: Option<&RequestMatcher<'_>>,
         color: ColorChoice,
     ) -> Outcome {
-        let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
+        let bytes = Bytes::from(match file {
+            "-" => terminal::read_in(limits::STORED_MAX)?,
+            path => terminal::read_file(path, limits::STORED_MAX)?,
+        });
         let export = match self.signer.open(file, &bytes)? {
             Ok(export) => export,
             Err(fault) => {

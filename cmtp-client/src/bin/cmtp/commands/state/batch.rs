@@ -150,7 +150,8 @@ fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
         let location = || format!("line {}", line.number);
         let text = line.text().with_context(location)?;
         if text.trim_start().starts_with('{') {
-            let json: JsonLine = serde_json::from_str(text).with_context(location)?;
+            let json: JsonLine =
+                serde_json::from_str(text).map_err(with_column).with_context(location)?;
             changes.push(json.into_change().with_context(location)?);
             continue;
         }
@@ -165,6 +166,12 @@ fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
         return Err(anyhow!("there is nothing to write; expected lines such as: put color blue"));
     }
     Ok(changes)
+}
+
+/// Drops the parser's line number, which is always 1.
+fn with_column(error: serde_json::Error) -> anyhow::Error {
+    let position = format!(" at line {} column ", error.line());
+    anyhow!(error.to_string().replace(&position, " at column "))
 }
 
 /// Parses one line. Returns `None` for a blank line or a comment.

@@ -74,6 +74,12 @@ pub(super) struct RequestMatcher<'a> {
 }
 
 impl ExpectedRequest {
+    /// Returns the number of options that read standard input.
+    pub(super) fn stdin_readers(&self) -> usize {
+        let options = [(&self.body, "-"), (&self.data, "@-"), (&self.response, "-")];
+        options.iter().filter(|(value, stdin)| value.as_deref() == Some(*stdin)).count()
+    }
+
     /// Returns `None` without `--asked`, `--body` and `--response`.
     pub(super) fn read(
         &self,
@@ -82,12 +88,6 @@ impl ExpectedRequest {
         let read = |option, path: &Option<String>| {
             path.as_deref().map(|it| expected_body::read(option, it)).transpose()
         };
-        let reads_input =
-            [self.body.as_deref() == Some("-"), self.data.as_deref() == Some("@-")].contains(&true);
-        ensure!(
-            !reads_input || self.response.as_deref() != Some("-"),
-            "--response: standard input is already the request's body; pass a file"
-        );
         let file = read("--body", &self.body)?;
         let response = read("--response", &self.response)?;
         let Some(asked) = &self.asked else {
