@@ -26,7 +26,7 @@ use cmtp_spec::binding;
 pub struct NodeUrl {
     /// The node's DID, if the URL pins it.
     pub did: Option<PublicKey>,
-    /// A lowercase host name or an IP address. An IPv6 address has no brackets.
+    /// A lowercase host name or an IP address. An IPv6 address has no brackets, and may have a zone.
     ///
     /// If the URL lists several addresses, this is that list with all ports, such as `a:4433,b:4500`.
     /// Every function that takes a host and a port accepts it.
@@ -172,7 +172,7 @@ fn read_did(typed: &str) -> Result<PublicKey, UrlError> {
 fn split_port(address: &str) -> Result<(&str, u16), UrlError> {
     if let Some(bracketed) = address.strip_prefix('[') {
         let (host, port) = bracketed.split_once(']').ok_or(UrlError::Brackets)?;
-        host.parse::<Ipv6Addr>().map_err(|_not_an_address| UrlError::Brackets)?;
+        without_zone(host).parse::<Ipv6Addr>().map_err(|_not_an_address| UrlError::Brackets)?;
         return match port {
             "" => Ok((host, binding::DEFAULT_PORT)),
             port => Ok((host, parse_port(port.strip_prefix(':').ok_or(UrlError::Brackets)?)?)),
@@ -193,10 +193,20 @@ fn parse_port(port: &str) -> Result<u16, UrlError> {
 
 fn check_host(host: &str) -> Result<String, UrlError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
-    if host.is_empty() || !host.bytes().all(is_allowed) {
+    let (name, zone) = host.split_at(without_zone(host).len());
+    if name.is_empty() || !name.bytes().chain(zone.bytes().skip(1)).all(is_allowed) {
         return Err(UrlError::Host);
     }
-    Ok(host.to_ascii_lowercase())
+    // The names of interfaces are case-sensitive.
+    Ok(name.to_ascii_lowercase() + zone)
+}
+
+/// Removes the interface from a link-local IPv6 address, such as `fe80::1%eth0` (RFC 4007 section 11).
+pub(crate) fn without_zone(host: &str) -> &str {
+    match host.split_once('%') {
+        Some((address, zone)) if address.contains(':') && !zone.is_empty() => address,
+        _ => host,
+    }
 }
 
 const ADDRESSES_MAX: usize = 16;
@@ -213,6 +223,7 @@ mod tests {
         let table = [
             ("cmtp://127.0.0.1:4433/0xS:echo", None, "127.0.0.1", 4433, "0xS:echo"),
             ("cmtp://node.example:7/a/b?c#d", None, "node.example", 7, "a/b?c#d"),
+            ("cmtp://[fe80::1%enP2s0]:9/x", None, "fe80::1%enP2s0", 9, "x"),
             ("cmtp://[::1]:9/0xS:a:[\"x/y\"]", None, "::1", 9, "0xS:a:[\"x/y\"]"),
             (&format!("cmtp://{DID}@h:1/x@y:z"), Some(DID), "h", 1, "x@y:z"),
         ];

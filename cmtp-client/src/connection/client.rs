@@ -1,7 +1,7 @@
 //! The client and its configuration.
 
 use std::fmt;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use cmtp_base::clock;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;
+use tokio::time::{Instant, timeout};
 
 use crate::connection::Connection;
 use crate::connection::dial::Dialer;
@@ -27,6 +28,7 @@ use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
+use crate::url;
 
 /// Configuration for a [`Client`].
 #[derive(Clone)]
@@ -203,9 +205,8 @@ impl Client {
         trust: Trust,
         keep_alive: Option<Duration>,
     ) -> Result<Connection, ConnectError> {
-        let established = self.establish_with_fallback(address, host, trust, keep_alive);
-        let established = tokio::time::timeout(CONNECT_TIMEOUT, established).await;
-        let established = established.map_err(|_elapsed| ConnectError::TimedOut { address })??;
+        let host = url::without_zone(host);
+        let established = self.establish_with_fallback(address, host, trust, keep_alive).await?;
         let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
         let wire = Wire::new(established, self.limits, logs, numbers);
         let (identity, tokens) = (&self.identity, &self.tokens);
@@ -283,7 +284,7 @@ impl Client {
             }
         };
         // Give up if the operating system accepts no packets.
-        let _elapsed = tokio::time::timeout(SEND_TIMEOUT, sending).await;
+        let _elapsed = timeout(SEND_TIMEOUT, sending).await;
     }
 
     fn connections(&self) -> MutexGuard<'_, Vec<quinn::Connection>> {
@@ -328,15 +329,26 @@ impl Client {
             transport.keep_alive_interval(Some(interval));
         }
         let config = profile.config(transport);
-        let connecting = self.endpoint(address)?.connect_with(config, address, host)?;
-        let quic = connecting.await.map_err(|error| match error {
-            ConnectionError::ConnectionClosed(close)
-                if close.error_code == TransportErrorCode::CONNECTION_REFUSED =>
-            {
-                ConnectError::Refused
-            }
-            error => error.into(),
-        })?;
+        let mut connecting = self.endpoint(address)?.connect_with(config, address, host)?;
+        let started = Instant::now();
+        let replied = timeout(CONNECT_TIMEOUT, connecting.handshake_data()).await;
+        replied.map_err(|_elapsed| explain_silence(address))?.map_err(handshake_error)?;
+        // The node is there, so the rest gets the time that this link needs.
+        let limit = CONNECT_TIMEOUT + started.elapsed() * HANDSHAKE_ROUND_TRIPS;
+        let authenticated =
+            timeout(limit, self.authenticate(connecting, host, trust, profile)).await;
+        authenticated.map_err(|_elapsed| ConnectError::Stalled { address })?
+    }
+
+    /// Completes the handshake, and checks the node's keys against `trust`.
+    async fn authenticate(
+        &self,
+        connecting: quinn::Connecting,
+        host: &str,
+        trust: Trust,
+        profile: &TlsProfile,
+    ) -> Result<Established, ConnectError> {
+        let quic = connecting.await.map_err(handshake_error)?;
         let opened = Control::open(&quic).await;
         let (mut control, settings, mut keys) = opened.inspect_err(|error| error.close(&quic))?;
         let chain = quic.peer_identity();
@@ -347,7 +359,7 @@ impl Client {
         // Another connection has seen newer keys, so the node rotated them during this handshake
         // and sends the new list next.
         if seen.is_some_and(|seen| keys.number < seen)
-            && let Ok(Ok(newer)) = tokio::time::timeout(NEWER_KEYS_TIMEOUT, control.keys()).await
+            && let Ok(Ok(newer)) = timeout(NEWER_KEYS_TIMEOUT, control.keys()).await
         {
             keys = newer;
             seen = self.numbers.of(&keys.root);
@@ -382,16 +394,41 @@ impl Client {
 
     fn endpoint(&self, address: SocketAddr) -> Result<Endpoint, ConnectError> {
         let mut endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
-        let (slot, any): (_, SocketAddr) = match address {
-            SocketAddr::V4(_) => (&mut endpoints.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
-            SocketAddr::V6(_) => (&mut endpoints.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
-        };
+        let slot = if address.is_ipv4() { &mut endpoints.v4 } else { &mut endpoints.v6 };
         if let Some(endpoint) = slot {
             return Ok(endpoint.clone());
         }
-        let endpoint = Endpoint::client(any).map_err(ConnectError::Socket)?;
+        let endpoint = Endpoint::client(wildcard(address)).map_err(ConnectError::Socket)?;
         *slot = Some(endpoint.clone());
         Ok(endpoint)
+    }
+}
+
+/// Returns the local address from which to reach `address`.
+fn wildcard(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    }
+}
+
+/// Returns the error for an address that has not replied.
+fn explain_silence(address: SocketAddr) -> ConnectError {
+    // QUIC takes a failed send for a lost packet. Connecting a UDP socket looks up the route, and sends nothing.
+    match UdpSocket::bind(wildcard(address)).map(|socket| socket.connect(address)) {
+        Ok(Err(source)) => ConnectError::NoRoute { address, source },
+        _ => ConnectError::TimedOut { address },
+    }
+}
+
+fn handshake_error(error: ConnectionError) -> ConnectError {
+    match error {
+        ConnectionError::ConnectionClosed(close)
+            if close.error_code == TransportErrorCode::CONNECTION_REFUSED =>
+        {
+            ConnectError::Refused
+        }
+        error => error.into(),
     }
 }
 
@@ -425,9 +462,11 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(250);
 const RESPONSE_MAX: u64 = 4 * limits::BODY_MAX;
 /// Timeout for a newer key list. A node announces new keys immediately.
 const NEWER_KEYS_TIMEOUT: Duration = Duration::from_secs(1);
-/// With quinn's initial RTT of 333 ms, lost initial packets are retransmitted after about 1 and 3
-/// seconds.
+/// Time for the node's first reply. With quinn's initial RTT of 333 ms, lost initial packets are
+/// retransmitted after about 1 and 3 seconds.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// After that reply, the node's keys take one round trip. Two losses in a row add three and six.
+const HANDSHAKE_ROUND_TRIPS: u32 = 10;
 /// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;
 /// `idle-timeout` of chapter 15.
@@ -438,8 +477,6 @@ const KEEP_ALIVES: u32 = 4;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::net::UdpSocket;
-
     use cmtp_spec::binding;
 
     use super::*;

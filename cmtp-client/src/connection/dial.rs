@@ -118,9 +118,13 @@ where
 }
 
 /// Returns whether to report `error` in place of an `earlier` one. A member that rejects the
-/// connection explains more than one that cannot be found.
+/// connection explains more than one that cannot be found, or an address family without a route.
 const fn says_more(error: &ConnectError, earlier: &ConnectError) -> bool {
-    !error.is_retryable() || matches!(error, ConnectError::Refused) && earlier.is_retryable()
+    match error {
+        _ if !error.is_retryable() => true,
+        ConnectError::Refused => earlier.is_retryable(),
+        _ => matches!(earlier, ConnectError::NoRoute { .. }),
+    }
 }
 
 /// Returns whether two addresses have the same family. A name with one address of each family,

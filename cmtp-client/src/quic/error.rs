@@ -57,6 +57,22 @@ pub enum ConnectError {
         /// The remote address.
         address: SocketAddr,
     },
+    /// The node replied, but the handshake timed out.
+    #[error(
+        "{address} replied, but the handshake did not finish; the link is slow or loses packets, or the node has stopped"
+    )]
+    Stalled {
+        /// The remote address.
+        address: SocketAddr,
+    },
+    /// This machine can't send to the address.
+    #[error("no route to {address}: {source}; check this machine's network")]
+    NoRoute {
+        /// The remote address.
+        address: SocketAddr,
+        /// The system's error.
+        source: io::Error,
+    },
     /// The caller's deadline passed without a response from the node.
     #[error(
         "no response from {}; {CHECK_NODE}",
@@ -93,6 +109,8 @@ impl ConnectError {
             | Self::Connection(_)
             | Self::Refused
             | Self::TimedOut { .. }
+            | Self::Stalled { .. }
+            | Self::NoRoute { .. }
             | Self::Unanswered { .. } => true,
             Self::Control(error) => error.is_retryable(),
             Self::Tls(_)
@@ -105,5 +123,6 @@ impl ConnectError {
 }
 
 /// A member is silent for its first seconds without a leader, and only then rejects connections.
-const CHECK_NODE: &str = "check that the node is running and that firewalls allow UDP to that port; a \
-                          cluster also needs a leader, and so a majority of its members";
+const CHECK_NODE: &str = "check that the node is running, that firewalls allow UDP to that port, and that \
+                          the network's MTU is at least 1280; a cluster also needs a leader, and so a \
+                          majority of its members";

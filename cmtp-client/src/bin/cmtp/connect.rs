@@ -94,6 +94,14 @@ pub(crate) async fn connect(
     })
 }
 
+/// Whether [`connect`] failed after the node's first reply, for lack of time.
+pub(crate) fn has_stalled(failure: &Failure) -> bool {
+    matches!(
+        failure.cause(),
+        Some(ChannelError::Connect { source: ConnectError::Stalled { .. }, .. })
+    )
+}
+
 fn explain(
     error: ChannelError,
     url: &Endpoint,

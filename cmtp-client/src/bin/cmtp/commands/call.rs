@@ -296,7 +296,13 @@ impl Call {
         let retry_for = self.retry.map(Duration::from_secs);
         let patience = Patience { retry_for, idle_timeout: retry_for.map(|_| RETRY_IDLE_TIMEOUT) };
         let connecting = async {
-            let channel = connect::connect(caller, &self.url, self.caller.pin(), patience).await?;
+            let channel = loop {
+                match connect::connect(caller, &self.url, self.caller.pin(), patience).await {
+                    // The node has replied, so only `--timeout` ends the attempts.
+                    Err(failure) if retry_for.is_none() && connect::has_stalled(&failure) => {}
+                    connected => break connected?,
+                }
+            };
             let peer = peer::resolve(caller, &channel, self.url.peer()).await;
             if peer.is_err() {
                 channel.close().await;
