@@ -1,9 +1,13 @@
 //! Conventions that hold for every `cmtp` command: the default node in `CMTP_URL`, and `--json`.
 
+mod input;
+mod links;
+mod writes;
+
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::thread;
 
 use cmtp_tests::help::{Help, all_help, commands};
@@ -46,9 +50,15 @@ impl User {
 
     /// Runs `cmtp LINE` with `CMTP_URL` set to `default`.
     fn run_with(&self, default: &str, line: &str) -> Output {
+        self.command(line).env("CMTP_URL", default).output().unwrap()
+    }
+
+    /// Returns `cmtp LINE`, with the node as the default.
+    fn command(&self, line: &str) -> Command {
         let mut command = self.home.command();
         command.current_dir(self.home.file("")).args(line.split(' '));
-        command.env("CMTP_URL", default).env("CMTP_TOKEN", &self.token).output().unwrap()
+        command.env("CMTP_URL", self.node.url("")).env("CMTP_TOKEN", &self.token);
+        command
     }
 
     /// Runs `cmtp LINE` with the node as the default.

@@ -1,5 +1,6 @@
 //! The Python and Node.js packages: their own tests, and the manual's guides with installed packages.
 
+mod calls;
 pub(crate) mod nats;
 
 use std::env;

@@ -66,7 +66,7 @@ impl Packages {
         }
     }
 
-    fn write(&self, name: &str, text: &str) -> PathBuf {
+    pub(super) fn write(&self, name: &str, text: &str) -> PathBuf {
         fs::write(self.file(name), text).unwrap();
         self.file(name)
     }

@@ -22,7 +22,7 @@ use super::{CONFIG, Public};
 
 impl Public {
     /// Returns the listener's URL, with a host name that can be pinned.
-    fn origin(&self) -> String {
+    pub(super) fn origin(&self) -> String {
         format!("http://localhost:{}", self.door.port())
     }
 
@@ -37,11 +37,11 @@ impl Public {
     }
 
     /// Runs `cmtp call` with the key.
-    fn cmtp_call(&self, url: &str, options: &[&str]) -> Output {
+    pub(super) fn cmtp_call(&self, url: &str, options: &[&str]) -> Output {
         self.scene.home.cmtp([&["call", url, "--token", &self.key], options].concat())
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(super) fn path(&self, name: &str) -> String {
         self.scene.home.file(name).display().to_string()
     }
 }

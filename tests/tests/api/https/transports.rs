@@ -1,5 +1,6 @@
 //! The features of an API, which do not depend on its transport.
 
+mod clients;
 mod nats;
 mod service;
 

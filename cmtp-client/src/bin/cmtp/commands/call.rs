@@ -375,7 +375,8 @@ impl Call {
     /// Rejects curl's `--json BODY`, whose body would become an argument.
     fn check_json_option(&self) -> anyhow::Result<()> {
         let mut after = env::args_os().skip_while(|it| it != "--json").skip(1);
-        let word = after.next().and_then(|next| self.words.iter().find(|word| next == word.as_str()));
+        let word =
+            after.next().and_then(|next| self.words.iter().find(|word| next == word.as_str()));
         ensure!(
             !word.is_some_and(|word| word.trim_start().starts_with(['{', '[', '@'])),
             "--json prints the response as JSON, and takes no value; to send a body, pass --data BODY \

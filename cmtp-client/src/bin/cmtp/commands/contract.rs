@@ -62,16 +62,16 @@ pub(crate) enum Contract {
     ///
     ///   cmtp contract pause cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Pause(manage::ContractArgs),
     /// Resume a paused contract.
     ///
     ///   cmtp contract resume cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Resume(manage::ContractArgs),
 }

@@ -31,8 +31,8 @@ use crate::terminal::{self, say};
 ///   cmtp group dead cmtp://127.0.0.1/orders billing
 ///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
 ///
-/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-/// local error after the write.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+/// 7 local error after the write.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Group {
@@ -69,8 +69,8 @@ pub(crate) enum Group {
     ///
     ///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Retry {
         #[command(flatten)]
@@ -85,8 +85,8 @@ pub(crate) enum Group {
     ///
     ///   cmtp group drop cmtp://127.0.0.1/orders billing 17
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Drop {
         #[command(flatten)]
@@ -103,8 +103,8 @@ pub(crate) enum Group {
     ///
     ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   redeliver every event
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Seek {
         #[command(flatten)]
@@ -122,8 +122,8 @@ pub(crate) enum Group {
     ///
     ///   cmtp group remove cmtp://127.0.0.1/orders billing
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Remove {
         #[command(flatten)]

@@ -20,8 +20,8 @@ use crate::terminal;
 ///   cmtp call cmtp://127.0.0.1/helloworld.mcom
 ///   cmtp name whois cmtp://127.0.0.1/helloworld.mcom
 ///
-/// Exit codes: 0 success, 1 name taken or rejected, 2 usage error, 3 connection or trust error, 7
-/// local error after the write.
+/// Exit codes: 0 success, 1 name taken or rejected, 2 usage error, 3 connection or trust error,
+/// 7 local error after the write.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Name {
@@ -29,8 +29,8 @@ pub(crate) enum Name {
     ///
     ///   cmtp name register cmtp://127.0.0.1/hello.mcom 0xS:0x001:hello_world
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Register {
         #[command(flatten)]
@@ -49,8 +49,8 @@ pub(crate) enum Name {
     ///
     ///   cmtp name transfer cmtp://127.0.0.1/hello.mcom did:key:z6Mk…
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Transfer {
         #[command(flatten)]
@@ -62,16 +62,16 @@ pub(crate) enum Name {
     ///
     ///   cmtp name renew cmtp://127.0.0.1/hello.mcom
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Renew(NameArgs),
     /// Release a name, so that anyone can register it.
     ///
     ///   cmtp name release cmtp://127.0.0.1/hello.mcom
     ///
-    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-    /// local error after the write.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+    /// 7 local error after the write.
     #[command(verbatim_doc_comment)]
     Release(NameArgs),
     /// List your names at a node.

@@ -27,8 +27,8 @@ use crate::terminal::{self, say};
 ///   cmtp pub cmtp://127.0.0.1/photos @- < photo.jpg
 ///   cmtp pub cmtp://127.0.0.1/chat --data-raw "$text"
 ///
-/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error, 7
-/// local error after the write.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error,
+/// 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment, mut_arg("text", |it| it.required_unless_present("lines")))]
 pub(crate) struct Pub {

@@ -93,8 +93,8 @@ struct NewValue {
 ///
 ///   cmtp del cmtp://127.0.0.1/0x001:color
 ///
-/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error, 7
-/// local error after the write.
+/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error,
+/// 7 local error after the write.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Del {
