@@ -1,6 +1,7 @@
 //! A command never hides a write, and never reports one that it did not send.
 
 use std::fs::{self, File};
+use std::os::unix::fs::symlink;
 use std::process::{Child, Output, Stdio};
 
 use cmtp_harness::upstream::{Held, Upstream};
@@ -86,7 +87,9 @@ fn pending_resends_only_the_same_request() {
     }
     let reordered =
         line.replace("-H x-a:1 -H cookie:c --timeout 10m", "-H cookie:c --retry 1m") + " -H x-a:1";
-    assert_eq!(shop.user.run(&reordered).succeeded().out(), "first");
+    let output = shop.user.run(&reordered);
+    assert_eq!(output.succeeded().out(), "first");
+    assert_eq!(output.err(), "cmtp: sending the request that p holds\n");
     assert!(shop.upstream.take().is_empty() && !shop.user.home.file("p").exists());
 }
 
@@ -94,13 +97,11 @@ fn pending_resends_only_the_same_request() {
 fn an_unusable_save_is_found_before_sending() {
     let Shop { user, upstream } = Shop::new();
     fs::create_dir(user.home.file("proofs")).unwrap();
+    symlink("absent/a.cmtp", user.home.file("link")).unwrap();
     let long = "a".repeat(300);
-    for path in ["proofs", "proofs/", "absent/", "absent/a.cmtp", "/sys/a.cmtp", &long, "-"] {
-        for command in [
-            "call shop/create -d tea",
-            "contract call greeter greet",
-            "call https://localhost:1/a -d tea",
-        ] {
+    let over_https = format!("call https://{}/a -d tea", upstream.address);
+    for path in ["proofs", "proofs/", "absent/", "absent/a.cmtp", "link", &long, "-"] {
+        for command in ["call shop/v1/create -d tea", "contract call greeter greet", &over_https] {
             assert_has(&error(&user.run(&format!("{command} --save {path}")), 2), &["--save"]);
         }
     }
@@ -113,11 +114,11 @@ fn a_local_error_after_a_write_exits_7_and_loses_no_proof() {
     let user = &shop.user;
     fs::write(user.home.file("lines"), "put a 1").unwrap();
     for line in [
-        "call shop/create -d tea",
-        "call shop/create -d tea --save 1.cmtp",
-        "call shop/create -d tea --save 2.cmtp --json",
-        "call shop/create -d tea --save 3.cmtp --retry 1m",
-        "call shop/create -d tea --save 4.cmtp --pending p",
+        "call shop/v1/create -d tea",
+        "call shop/v1/create -d tea --save 1.cmtp",
+        "call shop/v1/create -d tea --save 2.cmtp --json",
+        "call shop/v1/create -d tea --save 3.cmtp --retry 1m",
+        "call shop/v1/create -d tea --save 4.cmtp --pending p",
         "put 0x001:color blue",
         "del 0x001:color",
         "batch 0x001 lines",
@@ -129,15 +130,15 @@ fn a_local_error_after_a_write_exits_7_and_loses_no_proof() {
         assert_has(&output.exited(7).err(), &["No space left", "has run"]);
     }
     // The stored request fetches the response that was not printed.
-    assert_eq!(user.run("call shop/create -d tea --pending p").succeeded().out(), "ok");
+    assert_eq!(user.run("call shop/v1/create -d tea --pending p").succeeded().out(), "ok");
     assert_eq!(shop.upstream.take().len(), 5);
     assert_has(
-        &user.run("call shop/create -d tea --save /dev/full").exited(7).err(),
+        &user.run("call shop/v1/create -d tea --save /dev/full").exited(7).err(),
         &["not saved", "has run"],
     );
 
     // Reads and their logins are safe to repeat.
-    shop.run_with_full_output("call shop/list --save 5.cmtp").exited(2);
+    shop.run_with_full_output("call shop/v1/list --save 5.cmtp").exited(2);
     shop.run_with_full_output("call 0xS:echo -d hi --login --token=").exited(2);
     assert_has(
         &shop.run_with_full_output("call 0xSW:0x001:absent --delete --json").exited(1).err(),
@@ -151,7 +152,7 @@ fn a_write_has_its_proof_without_the_receipt() {
     let Shop { user, .. } = Shop::new();
     fs::write(user.home.file("policy"), "quorum none\n").unwrap();
     let output = user.run(
-        "call shop/create -d tea --save a.cmtp --receipt witnessed --witnesses policy --timeout 3",
+        "call shop/v1/create -d tea --save a.cmtp --receipt witnessed --witnesses policy --timeout 3",
     );
     assert_has(&output.exited(4).err(), &["has run"]);
     user.run("verify a.cmtp").succeeded();
@@ -161,9 +162,9 @@ fn a_write_has_its_proof_without_the_receipt() {
 fn a_signal_reports_a_write_in_flight() {
     let shop = Shop::new();
     for (line, name, code, is_write) in [
-        ("call shop/create -d tea", "INT", 130, true),
-        ("call shop/create -d tea --retry 1m", "TERM", 143, true),
-        ("call shop/list", "INT", 130, false),
+        ("call shop/v1/create -d tea", "INT", 130, true),
+        ("call shop/v1/create -d tea --retry 1m", "TERM", 143, true),
+        ("call shop/v1/list", "INT", 130, false),
     ] {
         let (child, _held) = shop.hold(line);
         signal(child.id(), name);
@@ -181,7 +182,7 @@ fn an_unknown_outcome_never_advises_a_new_call() {
     // [IDM-10]
     let shop = Shop::new();
     for status in [400, 401, 408, 429, 500, 503] {
-        let (child, held) = shop.hold("call shop/create -d tea");
+        let (child, held) = shop.hold("call shop/v1/create -d tea");
         held.respond(status, &[("retry-after", "1")], b"");
         let message = error(&child.wait_with_output().unwrap(), 1);
         assert_has(&message, &["may or may not have taken effect"]);

@@ -207,7 +207,8 @@ async fn pending_write_fetches_its_outcome_after_the_deadline() {
     mesh.relay.set(Flow::Open);
     let (url, file) = (mesh.shop.url("@bank/0xSW:pay"), mesh.ada.file("order.pending"));
     until("the outcome arrives", async || {
-        mesh.cmtp(&["call", &url, "--pending", file.to_str().unwrap()]).stdout == b"paid"
+        mesh.cmtp(&["call", &url, "--data", "order-7", "--pending", file.to_str().unwrap()]).stdout
+            == b"paid"
     })
     .await;
     assert!(!file.exists());

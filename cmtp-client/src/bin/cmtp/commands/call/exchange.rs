@@ -94,7 +94,9 @@ impl Call {
                 (None, _) => {}
             }
         }
-        let request = routes.add_fields(request, target, &self.fields)?;
+        // A stored request has its fields already.
+        let fields = if pending.is_none() { &self.fields[..] } else { &[] };
+        let request = routes.add_fields(request, target, fields)?;
         let request = self.with_validity(request, context.left());
         let pending = match (pending, &self.pending) {
             (Some(pending), _) => Some(pending),
