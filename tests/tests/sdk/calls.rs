@@ -4,7 +4,7 @@ use std::process::Command;
 
 use async_nats::HeaderMap;
 use cmtp_tests::load::entries;
-use cmtp_tests::{Home, NatsServer, Node, assert_has, python, round_trip, stdout_of};
+use cmtp_tests::{Home, NatsServer, Node, assert_has, binary, python, root, round_trip, stdout_of};
 use futures::StreamExt;
 
 use super::nats::Packages;
@@ -26,7 +26,7 @@ for (const path of process.argv.slice(2)) {
   try {
     console.log((await node.call(path, "tea")).text());
   } catch (error) {
-    console.log(`${error.name} ${error.remedy} ${error.retryAfter ?? 0} ${error.message}`);
+    console.log(`${error.name} ${error.remedy} ${(error.retryAfter ?? 0) / 1000} ${error.message}`);
   }
 }
 await node.close();
@@ -66,8 +66,11 @@ async fn packages_call_a_path_and_describe_its_errors() {
         ("shop/pya", &["Rejected wait 1 503", "shop.pya"]),
     ];
     let packages = Packages::new();
+    // Unlike the middleware, a call needs the package with its native library.
+    let mut assemble = Command::new(root().join("cmtp-client/sdk/node/assemble"));
+    stdout_of(assemble.arg(binary("libcmtp_node.so")).arg(packages.file("app/node_modules/cmtp")));
     for (mut command, name, script) in
-        [(python(), "calls.py", PYTHON), (Command::new("node"), "calls.mjs", JAVASCRIPT)]
+        [(python(), "calls.py", PYTHON), (Command::new("node"), "app/calls.mjs", JAVASCRIPT)]
     {
         command.arg(packages.write(name, script)).args(cases.map(|(path, _)| path));
         command

@@ -71,7 +71,7 @@ impl Packages {
         self.file(name)
     }
 
-    fn file(&self, name: &str) -> PathBuf {
+    pub(super) fn file(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 }
