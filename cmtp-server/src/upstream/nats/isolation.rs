@@ -3,8 +3,11 @@
 //! async-nats drops its connection at a reply that it cannot parse, and does not say which reply
 //! that was. Every route with an unanswered request is a suspect. Several suspects are spread over
 //! three lanes, so each further break leaves a third of them. A sole suspect joins the faulty routes.
+//! A network fault looks the same, so one of those gets a lane of its own at each of their breaks.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -28,23 +31,29 @@ impl Lane {
 pub(super) struct Subjects {
     /// A subject, an API's prefix with a wildcard, or the pattern of the targets that map to them.
     pub(super) name: String,
+    /// Whether a reply has followed an acknowledgement, so that a stream records these subjects.
+    pub(super) is_recorded: AtomicBool,
     placement: Mutex<Placement>,
 }
 
 #[derive(Debug, Default)]
 struct Placement {
     lane: Lane,
-    /// Whether the route has ever been the sole suspect.
-    is_faulty: bool,
+    /// The last time that the route was the sole suspect.
+    blamed: Option<Instant>,
 }
 
 impl Subjects {
     pub(super) fn new(name: String) -> Self {
-        Self { name, placement: Mutex::default() }
+        Self { name, is_recorded: AtomicBool::new(false), placement: Mutex::default() }
     }
 
     pub(super) fn lane(&self) -> Lane {
         self.placement.lock().lane
+    }
+
+    fn blamed(&self) -> Option<Instant> {
+        self.placement.lock().blamed
     }
 
     /// Returns the route to the main link.
@@ -56,28 +65,52 @@ impl Subjects {
 /// Moves routes after the link of `broken` has broken.
 pub(super) fn isolate(broken: Lane, suspects: &[Arc<Subjects>], all: &[Arc<Subjects>]) {
     match suspects {
-        [] => return,
+        [] => {}
         [sole] => {
-            *sole.placement.lock() = Placement { lane: Lane::FAULTY, is_faulty: true };
-            return;
+            *sole.placement.lock() = Placement { lane: Lane::FAULTY, blamed: Some(Instant::now()) };
         }
-        _ => {}
-    }
-    // The suspects need the lanes for themselves, or their number would not shrink. A break of the
-    // main link has another cause, whose search must not undo this one.
-    if broken != Lane::MAIN {
-        for route in all {
-            let mut placement = route.placement.lock();
-            if Lane::SUSPECTED.contains(&placement.lane) {
-                placement.lane = if placement.is_faulty { Lane::FAULTY } else { Lane::MAIN };
+        _ if broken == Lane::FAULTY => retry_one(suspects, all),
+        // The cause is a new one, whose search must not undo an earlier one.
+        _ if broken == Lane::MAIN => spread(suspects, all),
+        _ => {
+            // The suspects need the lanes for themselves, or their number would not shrink.
+            for route in all {
+                let mut placement = route.placement.lock();
+                if Lane::SUSPECTED.contains(&placement.lane) {
+                    placement.lane =
+                        if placement.blamed.is_some() { Lane::FAULTY } else { Lane::MAIN };
+                }
             }
+            spread(suspects, all);
         }
     }
+}
+
+fn spread(suspects: &[Arc<Subjects>], all: &[Arc<Subjects>]) {
     let mut lanes = Lane::SUSPECTED;
-    lanes.sort_by_key(|lane| all.iter().filter(|route| route.lane() == *lane).count());
+    lanes.sort_by_key(|lane| routes_in(*lane, all).count());
     for (suspect, lane) in suspects.iter().zip(lanes.into_iter().cycle()) {
         suspect.placement.lock().lane = lane;
     }
+}
+
+/// Gives the suspect that was blamed longest ago a lane of its own. If it is faulty, it returns with its
+/// next break. The routes that have lasted longest without blame make room.
+fn retry_one(suspects: &[Arc<Subjects>], all: &[Arc<Subjects>]) {
+    let mut lanes = Lane::SUSPECTED;
+    lanes.sort_by_key(|lane| {
+        let last_blame = routes_in(*lane, all).filter_map(|route| route.blamed()).max();
+        (last_blame, routes_in(*lane, all).count())
+    });
+    let [lane, ..] = lanes;
+    routes_in(lane, all).for_each(|route| route.release());
+    if let Some(suspect) = suspects.iter().min_by_key(|route| route.blamed()) {
+        suspect.placement.lock().lane = lane;
+    }
+}
+
+fn routes_in(lane: Lane, all: &[Arc<Subjects>]) -> impl Iterator<Item = &Arc<Subjects>> {
+    all.iter().filter(move |route| route.lane() == lane)
 }
 
 #[cfg(test)]
@@ -108,27 +141,22 @@ mod tests {
     }
 
     #[test]
-    fn several_faulty_routes_end_up_apart_from_all_others() {
-        for seed in 1..200_u64 {
-            let faulty = 2 + (seed % 3) as usize;
+    fn faulty_routes_end_up_apart_from_all_others_even_after_network_faults() {
+        for seed in 0..120_u64 {
+            let faulty = 1 + (seed % 4) as usize;
             let all = routes(20);
+            for sound in all.chunks(1).rev().take(seed as usize % 7) {
+                isolate(Lane::MAIN, sound, &all);
+            }
             let mut random = seed;
             let mut break_one = || {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 breaks_another(&all, (random >> 33) as usize % faulty, faulty)
             };
-            for _ in 0..500 {
+            for _ in 0..800 {
                 break_one();
             }
             assert!((0..100).all(|_| !break_one()), "seed {seed}");
         }
-    }
-
-    #[test]
-    fn a_route_that_a_network_fault_has_isolated_parts_from_a_faulty_one() {
-        let all = routes(2);
-        isolate(Lane::MAIN, &all[1..], &all);
-        isolate(Lane::MAIN, &all[..1], &all);
-        assert_eq!((0..50).filter(|_| breaks_another(&all, 0, 1)).count(), 1);
     }
 }
