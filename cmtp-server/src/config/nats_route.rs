@@ -8,13 +8,15 @@ use super::http_route::{NO_EFFECT, refusals_have_no_effect};
 use super::route::RouteEntry;
 use super::{Bus, Config, ConfigError, Destination, HttpRouteError, RouteConfig};
 
-/// A plain NATS service whose route has `api` or `refusals`.
+/// A plain NATS service whose route has `api`, `refusals` or `accept-acks`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NatsRoute {
     /// As in [`Destination::Nats`]. For an API, it is the prefix of all subjects.
     pub(crate) subject: Option<String>,
     pub(crate) api: Option<ApiSettings>,
     pub(crate) refusals_have_no_effect: bool,
+    /// [NAT-39] Whether a JetStream acknowledgement counts as the reply.
+    pub(crate) accepts_acks: bool,
 }
 
 impl NatsRoute {
@@ -29,14 +31,20 @@ impl NatsRoute {
         let api = ApiSettings::from_entry(entry)?.map(|it| it.on_nats(subject.unwrap_or_default()));
         let subject = subject.map(str::to_owned);
         let refusals_have_no_effect = refusals_have_no_effect(entry)?;
-        if api.is_none() && !refusals_have_no_effect {
+        let accepts_acks = entry.accept_acks == Some(true);
+        if api.is_none() && !refusals_have_no_effect && !accepts_acks {
             return Ok(Destination::Nats(subject));
         }
         if entry.actors.is_some() {
-            let expected = "a layered service needs a route with `target`, and without `refusals`";
+            let expected = "a layered service needs a route with `target`, and without `refusals` or `accept-acks`";
             return Err(HttpRouteError::ApiKey { key: "actors", expected });
         }
-        Ok(Destination::PlainNats(Box::new(Self { subject, api, refusals_have_no_effect })))
+        Ok(Destination::PlainNats(Box::new(Self {
+            subject,
+            api,
+            refusals_have_no_effect,
+            accepts_acks,
+        })))
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -47,6 +55,7 @@ impl NatsRoute {
             entry.finish_writes = None;
         }
         entry.refusals = self.refusals_have_no_effect.then(|| NO_EFFECT.to_owned());
+        entry.accept_acks = self.accepts_acks.then_some(true);
     }
 
     /// [NAT-31] Returns whether a segment of an API's path can be a token of a subject.
@@ -168,6 +177,7 @@ mod tests {
         for keys in [
             "api = \"shop\"\nto = \"nats:a.b\"\nreads = [\"/c*\"]\nwithhold-request = [\"/d\"]\npeers = true",
             "target = \"0xSW:shop\"\nto = \"nats\"\nrefusals = \"no-effect\"",
+            "target = \"0xSW:shop\"\nto = \"nats\"\naccept-acks = true",
             "target = \"0xSW:shop\"\nto = \"nats\"\nheaders = [\"X-Tenant\"]",
         ] {
             let config = Config::from_toml(&format!("[[route]]\n{keys}")).unwrap();

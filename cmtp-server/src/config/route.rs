@@ -152,6 +152,10 @@ impl RouteConfig {
         if let Some(key) = first_misplaced_key(&entry, &to) {
             return Err(entry.http_error(HttpRouteError::Misplaced { key }));
         }
+        if entry.accept_acks.is_some() && !to.is_nats() {
+            let expected = "only a route to NATS gets acknowledgments; remove the key";
+            return Err(entry.http_error(HttpRouteError::ApiKey { key: "accept-acks", expected }));
+        }
         for header in &entry.headers {
             // [NAT-3] A NATS service gets a header in the listed spelling.
             let name = if to.is_nats() { header.to_ascii_lowercase() } else { header.clone() };
@@ -263,6 +267,7 @@ pub(super) struct RouteEntry {
     pub(super) methods: Option<Vec<String>>,
     pub(super) plain: Option<bool>,
     pub(super) refusals: Option<String>,
+    pub(super) accept_acks: Option<bool>,
     pub(super) secret: Option<InFile>,
     pub(super) send: Option<BTreeMap<String, InFile>>,
     pub(super) reads: Option<Vec<String>>,
@@ -316,6 +321,7 @@ impl RouteEntry {
             methods: None,
             plain: None,
             refusals: None,
+            accept_acks: None,
             secret: None,
             send: None,
             reads: None,

@@ -13,7 +13,7 @@ pub(crate) enum CallEnd {
     Denied,
     /// No service got the request, because it exceeds a limit of the transport.
     TooLarge,
-    /// The transport says that no service got the request, but anyone could have forged that report.
+    /// The transport says that no service got the request, but that report may be forged, or be about another one.
     ReportedUndelivered,
     /// The connection was lost after the request may have been sent.
     Lost,

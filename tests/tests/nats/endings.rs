@@ -68,7 +68,7 @@ async fn each_proof_states_what_the_service_did() {
             faults.extend(shop.check(MALFORMED, is_https).await);
         }
         assert!(faults.is_empty(), "{way:?}:\n{}", faults.join("\n"));
-        assert!(shop.node.cmtpd(&["status"]).out().contains("JetStream stream"), "{way:?}");
+        assert!(shop.node.cmtpd(&["status"]).out().contains("JetStream"), "{way:?}");
     }
 }
 

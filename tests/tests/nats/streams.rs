@@ -2,7 +2,8 @@
 
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
-use cmtp_tests::NatsServer;
+use cmtp_tests::{NatsServer, until};
+use futures::StreamExt;
 
 use super::scene::{listen, plain_route};
 use super::site::{Site, outcome, plain};
@@ -29,8 +30,8 @@ async fn stream_ack_is_not_mistaken_for_a_service_reply() {
     // The stream recorded the request, but no service executed it.
     let answer = site.call("0xSW:brief", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
-    assert!(answer.detail().unwrap().contains("stream KNOWN"), "{answer:?}");
-    site.healthy("KNOWN seems to acknowledge requests on known: set no_ack").await;
+    assert!(answer.detail().unwrap().contains("JetStream acknowledgment"), "{answer:?}");
+    site.healthy("the JetStream stream KNOWN acknowledges requests on known").await;
     for subject in ["known", "quiet", "later"] {
         listen(&client, subject, async |client, request| {
             client.publish(request.reply.unwrap(), request.payload).await.unwrap();
@@ -44,4 +45,54 @@ async fn stream_ack_is_not_mistaken_for_a_service_reply() {
     }
     assert!(!site.log().contains("QUIET"), "{}", site.log());
     assert!(site.page("/metrics").contains("cmtpd_bus_double_replies_total 0\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledgement_is_the_reply_only_if_that_is_meant() {
+    // [NAT-39]
+    let store = tempfile::tempdir().unwrap();
+    let server = NatsServer::start_with(&["-js", "-sd", store.path().to_str().unwrap()]);
+    let client = async_nats::connect(&server.url).await.unwrap();
+    jetstream::new(client.clone()).create_stream(recording("inner", false)).await.unwrap();
+    // The router forwards each request to a recorded subject.
+    listen(&client, "router", async |client, request| {
+        client.publish_with_reply("inner", request.reply.unwrap(), request.payload).await.unwrap();
+    })
+    .await;
+    let mut lookups = client.subscribe("$JS.API.STREAM.MSG.GET.INNER").await.unwrap();
+    let mut forwarded = client.subscribe("inner").await.unwrap();
+    listen(&client, "lookalike", async |client, request| {
+        let reply = r#"{"stream":"withheld-name","seq":5}"#;
+        client.publish(request.reply.unwrap(), reply.into()).await.unwrap();
+    })
+    .await;
+    let routes = plain_route("router", "router", "timeout-ms = 3000")
+        + &plain_route("lookalike", "lookalike", "timeout-ms = 3000")
+        + &plain_route("accepted", "lookalike", "accept-acks = true")
+        + &plain_route("publish", "inner", "accept-acks = true");
+    let site = Site::new(&server.url, &routes).await;
+    let (first, ()) = tokio::join!(site.call("0xSW:router", "order"), async {
+        // The worker replies only after the node has seen the acknowledgement.
+        lookups.next().await.unwrap();
+        let request = forwarded.next().await.unwrap();
+        client.publish(request.reply.unwrap(), "declined".into()).await.unwrap();
+    });
+    // On a busy machine the reply may be late, but then the node has still seen it.
+    assert!(first.body().is_some_and(|it| it == "declined" || it.starts_with(b"{")), "{first:?}");
+    until("the node has the reply", async || {
+        first.body().unwrap() == "declined"
+            || site.page("/metrics").contains("late_replies_total 1")
+    })
+    .await;
+    let (unserved, lookalike) =
+        tokio::join!(site.call("0xSW:router", "order"), site.call("0xSW:lookalike", "x"));
+    for answer in [unserved, lookalike] {
+        assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
+        assert!(!answer.detail().unwrap().contains("withheld-name"));
+    }
+    assert!(site.page("/healthz").contains("accept-acks = true"));
+    site.node.assert_log_lacks("withheld-name");
+    for target in ["0xSW:accepted", "0xSW:publish"] {
+        assert!(site.call(target, "x").await.body().unwrap().starts_with(br#"{"stream":"#));
+    }
 }

@@ -24,8 +24,7 @@ pub(super) struct Acknowledgement {
     pub(super) stream: String,
     seq: u64,
     domain: Option<String>,
-    #[serde(default)]
-    duplicate: bool,
+    duplicate: Option<bool>,
     val: Option<IgnoredAny>,
     batch: Option<IgnoredAny>,
     count: Option<IgnoredAny>,
@@ -43,14 +42,31 @@ struct Stored {
     /// The header block, in base64.
     #[serde(default)]
     hdrs: String,
+    #[serde(default)]
+    data: String,
     time: String,
+}
+
+/// The message that a stream has stored, compared with the node's request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StoredMessage {
+    /// A request of a node, so the stream has sent the acknowledgement.
+    Request,
+    /// The request's payload without its headers. The service has stored it, or has forwarded the
+    /// request to a recorded subject, from which the reply may still come.
+    Payload,
+    /// Another message, which the service has stored during the request.
+    Other,
 }
 
 impl Acknowledgement {
     /// Returns `None` if no stream can have sent `message` in reply to a request of the node.
     pub(super) fn parse(message: &Message) -> Option<Self> {
         let Message { payload, headers, .. } = message;
-        if payload.first() != Some(&b'{') || payload.len() > ACKNOWLEDGEMENT_MAX {
+        // The server writes no white space here, and a service that encodes the object again often does.
+        let has_start =
+            payload.starts_with(br#"{"stream":""#) || payload.starts_with(br#"{"error":{"#);
+        if !has_start || payload.len() > ACKNOWLEDGEMENT_MAX {
             return None;
         }
         let is_of_server =
@@ -59,8 +75,13 @@ impl Acknowledgement {
             return None;
         }
         let parsed: Self = serde_json::from_slice(payload).ok()?;
-        // [NAT-3] A request has no `Nats-Msg-Id`, so it cannot be a duplicate.
-        (!parsed.duplicate).then_some(parsed)
+        // The server omits a false value.
+        (parsed.duplicate != Some(false)).then_some(parsed)
+    }
+
+    /// Returns whether the stream has stored the message.
+    pub(super) const fn is_success(&self) -> bool {
+        self.error.is_none()
     }
 
     /// Returns the subject and the payload that request the acknowledged message, if one was stored.
@@ -75,23 +96,30 @@ impl Acknowledgement {
             Some(domain) if is_token(domain) => format!("$JS.{domain}.API"),
             Some(_) => return None,
         };
-        (self.error.is_none() && is_token(&self.stream)).then(|| {
+        (self.is_success() && is_token(&self.stream)).then(|| {
             let payload = json!({ "seq": self.seq }).to_string();
             (format!("{api}.STREAM.MSG.GET.{}", self.stream), payload.into())
         })
     }
 }
 
-/// Returns whether the response to a lookup has a message of the service. `sent` is the time of the
-/// node's request, in microseconds since 1970.
-pub(super) fn is_message_of_service(response: &[u8], sent: u64) -> bool {
-    let Ok(Lookup { message }) = serde_json::from_slice(response) else { return false };
-    let Ok(block) = BASE64.decode(message.hdrs.as_bytes()) else { return false };
-    let Ok(stored) = message.time.parse::<Timestamp>() else { return false };
-    let is_request = String::from_utf8_lossy(&block).contains(headers::MESSAGE_ID);
-    // An older message is in another account's stream of the same name.
-    let is_new = i128::from(stored.as_microsecond()) >= i128::from(sent) - i128::from(CLOCK_SKEW);
-    is_new && !is_request
+impl StoredMessage {
+    /// Reads the response to a lookup. The node's request had `payload`, and was `sent` at this time in
+    /// microseconds since 1970. Returns `None` if the response says nothing about that request.
+    pub(super) fn read(response: &[u8], payload: &[u8], sent: u64) -> Option<Self> {
+        let Lookup { message } = serde_json::from_slice(response).ok()?;
+        let block = BASE64.decode(message.hdrs.as_bytes()).ok()?;
+        if String::from_utf8_lossy(&block).contains(headers::MESSAGE_ID) {
+            return Some(Self::Request);
+        }
+        let stored =
+            u64::try_from(message.time.parse::<Timestamp>().ok()?.as_microsecond()).ok()?;
+        // An older message may be in another account's stream of the same name.
+        if stored + CLOCK_SKEW < sent {
+            return None;
+        }
+        Some(if message.data == BASE64.encode(payload) { Self::Payload } else { Self::Other })
+    }
 }
 
 /// Maximum size of an acknowledgement in bytes. Stream and domain names have at most 255 each.
@@ -139,7 +167,9 @@ mod tests {
             (r#"{"stream":"REC","domain":"a b","seq":2}"#, None, Some(None)),
             (plain, Some("Content-Type"), None),
             (plain, Some(ERROR_CODE), None),
-            (r#"{"stream":"REC","seq":2,"duplicate":true}"#, None, None),
+            (r#"{"stream":"REC","seq":2,"duplicate":true}"#, None, own),
+            (r#"{"stream":"REC","seq":2,"duplicate":false}"#, None, None),
+            (r#"{"stream": "REC", "seq": 2}"#, None, None),
             (r#"{"stream":"REC","seq":2,"paid":1}"#, None, None),
             (r#"{"stream":"REC"}"#, None, None),
             ("", None, None),
@@ -151,20 +181,24 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_message_that_no_node_sent_is_the_services() {
+    fn compares_the_stored_message_with_the_request() {
         // [NAT-39]
         let time = "2027-01-05T10:00:00.5Z";
         let stored = u64::try_from(time.parse::<Timestamp>().unwrap().as_microsecond()).unwrap();
-        let with = |block: &str| json!({ "message": { "hdrs": BASE64.encode(block.as_bytes()), "time": time } });
+        let with = |block: &str, data: &str| {
+            let [hdrs, data] = [block, data].map(|it| BASE64.encode(it.as_bytes()));
+            json!({ "message": { "hdrs": hdrs, "data": data, "time": time } })
+        };
         let table = [
-            (json!({ "message": { "time": time } }), stored, true),
-            (with("NATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n"), stored + SECOND, true),
-            (with("NATS/1.0\r\ncmtp-message-id: 01\r\n\r\n"), stored, false),
-            (with(""), stored + 60 * SECOND, false),
-            (json!({ "error": { "code": 404 } }), stored, false),
+            (json!({ "message": { "time": time } }), stored, Some(StoredMessage::Other)),
+            (with("Nats-Msg-Id: 1", "event"), stored + SECOND, Some(StoredMessage::Other)),
+            (with("", "order"), stored, Some(StoredMessage::Payload)),
+            (with("cmtp-message-id: 01", "order"), stored, Some(StoredMessage::Request)),
+            (with("", "event"), stored + 60 * SECOND, None),
+            (json!({ "error": { "code": 404 } }), stored, None),
         ];
         for (response, sent, expected) in table {
-            let found = is_message_of_service(response.to_string().as_bytes(), sent);
+            let found = StoredMessage::read(response.to_string().as_bytes(), b"order", sent);
             assert_eq!(found, expected, "{response}");
         }
     }

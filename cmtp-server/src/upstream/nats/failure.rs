@@ -17,14 +17,18 @@ pub(super) enum RequestFailure {
     InboxDenied,
     /// The server denied permission to publish.
     Forbidden,
+    /// The server denied permission to publish on the subject, but perhaps for another request.
+    MaybeForbidden,
     /// The server reported that the subject has no subscribers.
     NoResponders,
     /// The connection was lost after the request may have been sent.
     ConnectionLost,
     /// The server denied the reply inbox after the request may have been sent.
     InboxLost,
-    /// The deadline has passed. `stream` names a stream that may have acknowledged the request.
-    NoReply { stream: Option<String> },
+    /// The deadline has passed.
+    NoReply,
+    /// The deadline has passed, after an acknowledgement that is not known to be from the service.
+    OnlyAcknowledged,
 }
 
 impl RequestFailure {
@@ -46,10 +50,8 @@ impl RequestFailure {
                 CallEnd::Denied,
                 "NATS does not let this node receive responses; its operator must allow the node's inbox",
             ),
-            Self::Forbidden => end(
-                CallEnd::Denied,
-                "NATS does not let this node publish to the service; its operator must allow the subject",
-            ),
+            Self::Forbidden => end(CallEnd::Denied, FORBIDDEN),
+            Self::MaybeForbidden => end(CallEnd::ReportedUndelivered, FORBIDDEN),
             // A wrong subject looks like a service that is down. The dispatch layer reveals it anyway.
             Self::NoResponders => end(
                 CallEnd::Undelivered,
@@ -61,14 +63,16 @@ impl RequestFailure {
             Self::InboxLost => {
                 end(CallEnd::Lost, "NATS denied the node's inbox while the request was in flight")
             }
-            Self::NoReply { stream: None } => end(CallEnd::Late, DEADLINE_EXCEEDED),
-            Self::NoReply { stream: Some(stream) } => end(
+            Self::NoReply => end(CallEnd::Late, DEADLINE_EXCEEDED),
+            // `detail` is public, and the stream's name may be part of a withheld response.
+            Self::OnlyAcknowledged => end(
                 CallEnd::Late,
-                &format!(
-                    "the only reply was an acknowledgment of the JetStream stream {stream}, which may \
-                     not be from the service"
-                ),
+                "the only reply has the form of a JetStream acknowledgment, and may not be from the \
+                 service; the operator finds the remedies in `cmtpd status`",
             ),
         }
     }
 }
+
+const FORBIDDEN: &str =
+    "NATS does not let this node publish to the service; its operator must allow the subject";

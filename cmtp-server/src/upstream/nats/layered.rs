@@ -64,7 +64,7 @@ impl Layered {
             Outgoing { subject: call.subject, headers: HeaderMap::new(), payload, is_write };
         // [NAT-13] The service would reject a second copy of a read, so only the caller can repeat it.
         let response = self.requester.request(request, Instant::now() + call.time_left).await;
-        if !matches!(response, Err(RequestFailure::NoReply { .. })) {
+        if !matches!(response, Err(RequestFailure::NoReply | RequestFailure::OnlyAcknowledged)) {
             guard.disarm();
         }
         let message = response.map_err(|failure| self.failure_refusal(&failure, call))?;

@@ -11,6 +11,7 @@ mod task;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use async_nats::{Client, Subject};
 use bytes::Bytes;
@@ -166,6 +167,7 @@ impl Link {
             route: Arc::clone(subjects),
             connection: sender.id,
             is_write: request.is_write,
+            time: Instant::now(),
         };
         let (pending, reply) =
             self.state.replies.register(published).ok_or(RequestFailure::Full)?;

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use async_nats::{Message, StatusCode, Subject};
 use cmtp_spec::limits;
@@ -43,8 +45,6 @@ struct Slot {
     state: SlotState,
     /// The request, until it gets a reply or is denied. It stays after its caller has left.
     unanswered: Option<Published>,
-    /// Whether a denial of the server is counted against this request.
-    has_denial: bool,
     /// Whether a stream may have acknowledged the request, which then had a subscriber.
     has_acknowledgement: bool,
 }
@@ -66,6 +66,7 @@ pub(super) struct Published {
     pub(super) route: Arc<Subjects>,
     pub(super) connection: ConnectionId,
     pub(super) is_write: bool,
+    pub(super) time: Instant,
 }
 
 /// The number of a connection among those of its link.
@@ -142,7 +143,7 @@ impl Replies {
             generation: token.generation,
             state: SlotState::Pending(sender),
             unanswered: Some(request),
-            ..Slot::default()
+            has_acknowledgement: false,
         };
         let subject = token.subject(&slots.inbox);
         drop(slots);
@@ -167,7 +168,11 @@ impl Replies {
             self.metrics.acknowledgements.inc();
             return slot.acknowledge(Received::Acknowledgement(message, Box::new(acknowledgement)));
         }
-        slot.unanswered = None;
+        if let Some(request) = slot.unanswered.take()
+            && slot.has_acknowledgement
+        {
+            request.route.is_recorded.store(true, Ordering::Relaxed);
+        }
         match std::mem::replace(&mut slot.state, SlotState::Replied(connection)) {
             SlotState::Pending(sender) => {
                 let result = if is_no_responders(&message) && !slot.has_acknowledgement {
@@ -194,25 +199,30 @@ impl Replies {
         }
     }
 
-    /// Counts a denial of the server, and fails the requests that it has certainly denied.
+    /// Fails the newest unanswered request on a subject that the server has denied.
     ///
-    /// [NAT-38] A denial names only the subject, and permissions can change between two requests. So the
-    /// requests fail only once there are as many denials as unanswered requests.
+    /// [NAT-38] A denial names only a subject, after any mapping, and permissions can change between two
+    /// requests. So it is certain only if no other request can have caused it.
     pub(super) fn deny(&self, subject: &str, connection: ConnectionId) {
         let mut slots = self.slots.lock();
-        let is_meant =
-            |it: &Published| it.subject.as_str() == subject && it.connection == connection;
-        let candidates =
-            slots.all.iter_mut().filter(|it| it.unanswered.as_ref().is_some_and(is_meant));
-        let mut candidates = Vec::from_iter(candidates);
-        if let Some(slot) = candidates.iter_mut().find(|it| !it.has_denial) {
-            slot.has_denial = true;
-        }
-        if candidates.iter().all(|it| it.has_denial) {
-            for slot in candidates {
-                slot.unanswered = None;
-                slot.fail(RequestFailure::Forbidden);
+        let mut causes = Vec::new();
+        for slot in &mut slots.all {
+            let is_pending = matches!(slot.state, SlotState::Pending(_));
+            if let Some(request) = &slot.unanswered
+                && request.connection == connection
+                && (is_pending || request.time.elapsed() < DENIAL_DELAY_MAX)
+            {
+                causes.push((request.subject.as_str() == subject, request.time, slot));
             }
+        }
+        let failure = match causes.len() {
+            1 => RequestFailure::Forbidden,
+            _ => RequestFailure::MaybeForbidden,
+        };
+        let on_subject = causes.into_iter().filter(|(is_on_subject, ..)| *is_on_subject);
+        if let Some((.., slot)) = on_subject.max_by_key(|(_, time, _)| *time) {
+            slot.unanswered = None;
+            slot.fail(failure);
         }
     }
 
@@ -349,6 +359,8 @@ fn is_no_responders(message: &Message) -> bool {
         && names.all(|name: &str| name == "Nats-Subject")
 }
 
+/// A server that needs longer to deny a request has missed its pings, and lost the connection.
+const DENIAL_DELAY_MAX: Duration = Duration::from_secs(30);
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 /// One slot per request in flight.
 const SLOTS: u32 = limits::IN_FLIGHT_MAX as u32;
@@ -373,6 +385,7 @@ mod tests {
             route,
             connection: FIRST,
             is_write: true,
+            time: Instant::now(),
         })
     }
 
@@ -447,15 +460,20 @@ mod tests {
     }
 
     #[test]
-    fn requests_fail_only_when_each_has_a_denial() {
-        // [NAT-38] A permission may have been granted or withdrawn between the first two.
+    fn a_denial_is_certain_only_for_the_last_unanswered_request() {
+        // [NAT-38]
         let replies = table();
-        let mut all = ["svc", "svc", "other"].map(|it| write(&replies, it).unwrap().0);
+        let [mut first, mut second, mut other] =
+            ["svc", "svc", "other"].map(|it| write(&replies, it).unwrap().0);
         replies.deny("svc", ConnectionId(1));
+        // A permission may have changed between the first two.
         replies.deny("svc", FIRST);
-        assert_eq!(all.each_mut().map(got), ["nothing"; 3]);
+        assert_eq!([got(&mut first), got(&mut second)], ["nothing", "MaybeForbidden"]);
+        // The server may have mapped the other subject to this one.
         replies.deny("svc", FIRST);
-        assert_eq!(all.each_mut().map(got), ["Forbidden", "Forbidden", "nothing"]);
+        assert_eq!([got(&mut first), got(&mut other)], ["MaybeForbidden", "nothing"]);
+        replies.deny("other", FIRST);
+        assert_eq!(got(&mut other), "Forbidden");
     }
 
     #[test]

@@ -1,20 +1,21 @@
 //! One route's requests: the wait for a connection, and the choice of the reply that counts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_nats::Message;
 use async_nats::header::HeaderMap;
+use bytes::Bytes;
 use cmtp_view::printable;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::{self, in_time};
-use crate::config::RouteConfig;
+use crate::config::{Destination, RouteConfig};
 use crate::upstream::nats::Bus;
-use crate::upstream::nats::acknowledgement::{Acknowledgement, is_message_of_service};
+use crate::upstream::nats::acknowledgement::{Acknowledgement, StoredMessage};
 use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::isolation::Subjects;
 use crate::upstream::nats::link::{Outgoing, SentRequest};
@@ -27,10 +28,27 @@ pub(super) struct Requester {
     subjects: Arc<Subjects>,
     /// Whether the service replies with envelopes, and so never with an acknowledgement.
     is_layered: bool,
-    /// Whether a stream has acknowledged a request before the service replied to it.
-    is_recorded: AtomicBool,
+    /// Whether the operator says that an acknowledgement is the reply.
+    accepts_acks: bool,
     /// The requests that have timed out since the last reply.
     timeouts: AtomicU32,
+}
+
+/// The acknowledgements of one request that were not taken for its reply.
+#[derive(Default)]
+struct Skipped {
+    /// The stream of the latest one.
+    stream: Option<String>,
+    /// Whether a stream has sent one for certain. Otherwise its name may be part of a withheld response.
+    is_of_stream: bool,
+}
+
+/// The facts by which a stored message is compared with a request.
+struct Original {
+    payload: Bytes,
+    /// The time of sending, in microseconds since 1970.
+    time: u64,
+    time_left: Duration,
 }
 
 impl Requester {
@@ -48,7 +66,7 @@ impl Requester {
             bus: bus.clone(),
             subjects: bus.links.subjects(name),
             is_layered,
-            is_recorded: AtomicBool::new(false),
+            accepts_acks: matches!(route.service(), Destination::PlainNats(it) if it.accepts_acks),
             timeouts: AtomicU32::new(0),
         }
     }
@@ -66,21 +84,21 @@ impl Requester {
         // [NAT-40] As with HTTP, giving up after half of the time lets the caller learn that nothing
         // was sent.
         let send_by = started + time_left / 2;
+        let original = Original { payload: request.payload.clone(), time: clock::now(), time_left };
         let sending = in_time(|| send_by, self.send(request, send_by));
         let mut sent = sending.await.map_err(|_elapsed| RequestFailure::Stalled)??;
-        let mut stream = None;
+        let mut skipped = Skipped::default();
         let ends = || started + time_left.saturating_sub(DEADLINE_LEAD);
-        let reply = in_time(ends, self.reply(&mut sent, &mut stream)).await;
-        if let Some(stream) = &stream {
-            self.warn_of_stream(stream);
-        }
+        let reply = in_time(ends, self.reply(&mut sent, &original, &mut skipped)).await;
+        self.warn_of(&skipped);
         match reply {
             Ok(reply) => reply.inspect(|_| self.count_reply()),
+            Err(_elapsed) if skipped.stream.is_some() => Err(RequestFailure::OnlyAcknowledged),
             Err(_elapsed) => {
-                if stream.is_none() && time_left >= SILENCE_MIN {
+                if time_left >= SILENCE_MIN {
                     self.count_timeout();
                 }
-                Err(RequestFailure::NoReply { stream })
+                Err(RequestFailure::NoReply)
             }
         }
     }
@@ -109,14 +127,13 @@ impl Requester {
         }
     }
 
-    /// [NAT-39] Returns the first reply that is the service's. Meanwhile, `stream` names the stream of an
-    /// acknowledgement that is not known to be the service's.
+    /// [NAT-39] Returns the first reply that is the service's.
     async fn reply(
         &self,
         sent: &mut SentRequest,
-        stream: &mut Option<String>,
+        original: &Original,
+        skipped: &mut Skipped,
     ) -> Result<Message, RequestFailure> {
-        let time = clock::now();
         let mut received = sent.next().await?;
         // Most requests get no acknowledgement, and need no room for lookups.
         if let Received::Reply(message) = received {
@@ -126,55 +143,81 @@ impl Requester {
         loop {
             match received {
                 Received::Reply(message) => {
-                    self.is_recorded.store(true, Ordering::Relaxed);
+                    skipped.is_of_stream = true;
                     return Ok(message);
                 }
-                Received::Acknowledgement(message, acknowledgement) => {
-                    *stream = Some(printable(&acknowledgement.stream));
+                Received::Acknowledgement(message, it) if self.accepts_acks && it.is_success() => {
+                    return Ok(message);
+                }
+                Received::Acknowledgement(message, it) => {
+                    skipped.stream = Some(printable(&it.stream));
                     if !self.is_layered && lookups.len() < LOOKUPS_MAX {
                         lookups.push(Box::pin(async move {
-                            self.is_passed_on(&acknowledgement, time).await.then_some(message)
+                            (self.look_up(&it, original).await, message)
                         }));
                     }
                 }
             }
             received = loop {
-                tokio::select! {
+                let (stored, message) = tokio::select! {
+                    biased;
                     next = sent.next() => break next?,
-                    Some(checked) = lookups.next() => {
-                        if let Some(message) = checked {
-                            *stream = None;
-                            return Ok(message);
-                        }
+                    Some(result) = lookups.next() => result,
+                };
+                match stored {
+                    Some(StoredMessage::Request) => skipped.is_of_stream = true,
+                    // On this route, a reply has followed such an acknowledgement before.
+                    Some(StoredMessage::Payload) if self.is_recorded() => {}
+                    Some(StoredMessage::Payload | StoredMessage::Other) => {
+                        *skipped = Skipped::default();
+                        return Ok(message);
                     }
+                    None => {}
                 }
             };
         }
     }
 
-    /// Returns whether the service has passed on the acknowledgement of a message of its own, during a
-    /// request that was sent at `time`.
-    async fn is_passed_on(&self, acknowledgement: &Acknowledgement, time: u64) -> bool {
-        let Some((subject, payload)) = acknowledgement.lookup() else { return false };
-        // The service's reply usually follows, and a lookup for each call would load JetStream.
-        if self.is_recorded.load(Ordering::Relaxed) {
+    /// Reads the acknowledged message. If another reply may follow, gives it time to arrive.
+    async fn look_up(
+        &self,
+        acknowledgement: &Acknowledgement,
+        original: &Original,
+    ) -> Option<StoredMessage> {
+        let (subject, payload) = acknowledgement.lookup()?;
+        // A lookup for each call would load JetStream.
+        if self.is_recorded() {
             sleep(LOOKUP_DELAY).await;
         }
         let request =
             Outgoing { subject: &subject, headers: HeaderMap::new(), payload, is_write: false };
-        let sent = self.send(request, Instant::now() + LOOKUP_WAIT).await;
-        let Ok(mut sent) = sent else { return false };
-        let Ok(Received::Reply(response)) = sent.next().await else { return false };
-        is_message_of_service(&response.payload, time)
+        let mut sent = self.send(request, Instant::now() + original.time_left).await.ok()?;
+        let Received::Reply(response) = sent.next().await.ok()? else { return None };
+        let stored = StoredMessage::read(&response.payload, &original.payload, original.time)?;
+        if stored == StoredMessage::Payload {
+            sleep(FORWARD_WAIT.min(original.time_left / 2)).await;
+        }
+        Some(stored)
     }
 
-    fn warn_of_stream(&self, stream: &str) {
+    fn is_recorded(&self) -> bool {
+        self.subjects.is_recorded.load(Ordering::Relaxed)
+    }
+
+    fn warn_of(&self, skipped: &Skipped) {
+        let Some(stream) = &skipped.stream else { return };
         let name = &self.subjects.name;
-        let text = format!(
-            "the JetStream stream {stream} seems to acknowledge requests on {name}: set no_ack on the \
-             stream. If the service passes on that acknowledgment, let the node publish to \
-             $JS.API.STREAM.MSG.GET.{stream}"
-        );
+        let text = if skipped.is_of_stream {
+            format!(
+                "the JetStream stream {stream} acknowledges requests on {name} as if it were the \
+                 service: set no_ack on the stream"
+            )
+        } else {
+            format!(
+                "a reply on {name} has the form of a JetStream acknowledgment: set no_ack on the stream \
+                 that records the requests, or accept-acks = true on the route if that is the intended reply"
+            )
+        };
         self.bus.links.metrics.troubles.warn(TroubleKind::Stream, name, text);
     }
 
@@ -197,14 +240,14 @@ impl Requester {
     }
 }
 
-/// The wait ends this long before the pipeline's own, whose error could not name a stream.
+/// The wait ends this long before the pipeline's own, whose error could not name an acknowledgement.
 const DEADLINE_LEAD: Duration = Duration::from_millis(5);
 /// Maximum lookups in flight for one request: one for the service, and some for streams.
 const LOOKUPS_MAX: usize = 4;
 /// Time for the service's reply before a lookup, on a route whose requests a stream records.
 const LOOKUP_DELAY: Duration = Duration::from_millis(250);
-/// Maximum wait for a connection to take a lookup.
-const LOOKUP_WAIT: Duration = Duration::from_secs(5);
+/// Time for the reply to a request that the service may have forwarded.
+const FORWARD_WAIT: Duration = Duration::from_secs(1);
 /// The shortest wait that says anything about the service.
 const SILENCE_MIN: Duration = Duration::from_millis(500);
 /// Timeouts in a row that cause no warning yet.
