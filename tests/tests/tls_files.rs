@@ -57,6 +57,7 @@ fn nats_reads_and_verifies_certificates_as_http_routes_do() {
 
     let signed = tls_server(folder, "server", "");
     let self_signed = tls_server(folder, "self", "");
+    let forged = tls_server(folder, "forged", "");
     let mutual = tls_server(folder, "server", "verify: true");
     let first = tls_server(folder, "server", "handshake_first: true, timeout: 1");
     let table = [
@@ -81,6 +82,8 @@ fn nats_reads_and_verifies_certificates_as_http_routes_do() {
         (&signed, "ca=ca.pem&creds=~/no.creds", BadFile("no.creds: No such file")),
         (&signed, "ca=ca.pem&nkey=~ann/user.nk", BadFile("option nkey: ~ann/user.nk")),
         (&signed, "ca=ca.pem&tls=first", Rejected("remove tls=first")),
+        // A server's own certificate is no authority.
+        (&forged, "ca=server.pem", Rejected("UnknownIssuer")),
         (&self_signed, "ca=self.pem", Connects),
         (&self_signed, "ca=ca.pem", Rejected("in the URL's ca=FILE")),
         (&mutual, "ca=ca.pem&cert=v1.pem&key=v1.key", Connects),
@@ -306,6 +309,8 @@ fn certificates(folder: &Path) {
     new("ca", "-x509 -out ca.pem");
     new("self", &format!("-x509 -out self.pem {address}"));
     new("server", &format!("-out server.pem {address} {issuer} -addext basicConstraints=CA:FALSE"));
+    let by_server = "-CA server.pem -CAkey server.key -addext basicConstraints=CA:FALSE";
+    new("forged", &format!("-out forged.pem {address} {by_server}"));
     new("v1", "-out v1.csr");
     openssl(folder, &format!("x509 -req -in v1.csr -out v1.pem {issuer}"));
 }

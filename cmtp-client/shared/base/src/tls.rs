@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{env, fmt, io, iter};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -34,7 +35,7 @@ impl Trusted {
     /// Trusts these certificates, except any that do not parse.
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Self {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().cloned());
+        roots.add_parsable_certificates(certificates.iter().filter(|it| is_authority(it)).cloned());
         Self { certificates, roots }
     }
 }
@@ -152,12 +153,32 @@ impl<F> fmt::Debug for Verifier<F> {
     }
 }
 
+/// Whether a trusted certificate may issue others. A server's own may not, or its key could impersonate
+/// any other server.
+fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+    // Only X.509 v3 can say so.
+    let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return true };
+    // webpki reveals the basic constraints only in an error, and checks the dates first.
+    let verify_at = |time| {
+        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[])
+    };
+    let mut result = verify_at(UnixTime::since_unix_epoch(Duration::ZERO));
+    if let Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
+        not_before,
+        ..
+    })) = result
+    {
+        result = verify_at(not_before);
+    }
+    matches!(result, Err(rustls::Error::InvalidCertificate(error)) if is_authority_as_server(&error))
+}
+
 /// Whether no trusted authority has issued a certificate, which may be an authority's own.
 fn is_unknown_issuer(error: &CertificateError) -> bool {
-    match error {
-        CertificateError::Other(other) => {
-            matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
-        }
-        error => *error == CertificateError::UnknownIssuer,
-    }
+    *error == CertificateError::UnknownIssuer || is_authority_as_server(error)
+}
+
+fn is_authority_as_server(error: &CertificateError) -> bool {
+    let CertificateError::Other(other) = error else { return false };
+    matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
