@@ -16,7 +16,7 @@ use cmtp_spec::{FieldIndex, limits};
 
 use crate::identity::Identity;
 use crate::message::attempts::Attempts;
-use crate::message::request::PreparedRequest;
+use crate::message::request::{PreparedRequest, secrets_tag};
 use crate::message::response::Answer;
 
 impl PreparedRequest {
@@ -27,7 +27,13 @@ impl PreparedRequest {
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_slice(&MAGIC);
-        out.put_u8(VERSION);
+        match &self.secrets_tag {
+            Some(tag) => {
+                out.put_u8(VERSION_WITH_SECRETS);
+                out.put_slice(tag);
+            }
+            None => out.put_u8(VERSION),
+        }
         out.put_slice(&self.head().0);
         self.origin.encode(&mut out);
         out.freeze()
@@ -41,9 +47,14 @@ impl PreparedRequest {
         let bytes = bytes.into();
         let rest = bytes.strip_prefix(&MAGIC).ok_or(RestoreError::NoRequest)?;
         let (&version, rest) = rest.split_first().ok_or(RestoreError::NoRequest)?;
-        if version != VERSION {
-            return Err(RestoreError::OtherVersion { version });
-        }
+        let (secrets_tag, rest) = match version {
+            VERSION => (None, rest),
+            VERSION_WITH_SECRETS => {
+                let (tag, rest) = rest.split_first_chunk().ok_or(RestoreError::NoRequest)?;
+                (Some(*tag), rest)
+            }
+            _ => return Err(RestoreError::OtherVersion { version }),
+        };
         let (head, rest) = rest.split_first_chunk::<32>().ok_or(RestoreError::NoRequest)?;
         let start = bytes.len() - rest.len();
         let origin = read_origin(bytes.slice(start..), start as u64)?;
@@ -67,6 +78,7 @@ impl PreparedRequest {
             chain,
             origin: Arc::new(origin),
             secrets: None,
+            secrets_tag,
             sent_before: true,
             attempts: Attempts::default(),
             names_events: false,
@@ -146,6 +158,13 @@ impl Pending {
         self
     }
 
+    /// Returns whether the request was made with other secret headers than these. The node cannot tell, and
+    /// would respond as it did to the first ones.
+    pub fn has_other_secrets(&self, secrets: &Secrets, identity: &Identity) -> bool {
+        let PreparedRequest { secrets_tag: stored, message_id, .. } = &self.request;
+        stored.is_some_and(|stored| stored != secrets_tag(secrets, message_id, identity))
+    }
+
     /// Returns the request.
     pub const fn request(&self) -> &PreparedRequest {
         &self.request
@@ -187,7 +206,7 @@ pub enum RestoreError {
     NoRequest,
     /// The format version is not supported.
     #[error(
-        "the saved request has format version {version}; this program supports version {VERSION}"
+        "the saved request has format version {version}; this program supports up to version {VERSION_WITH_SECRETS}"
     )]
     OtherVersion {
         /// The version.
@@ -246,6 +265,8 @@ fn read_origin(frames: Bytes, base: u64) -> Result<Layer, RestoreError> {
 const MAGIC: [u8; 8] = *b"\x89CMTPrq\n";
 /// Version of the format; L_0 and the origin's frames follow.
 const VERSION: u8 = 1;
+/// The same, with the keyed hash of the secret headers before L_0.
+const VERSION_WITH_SECRETS: u8 = 2;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -307,8 +328,8 @@ mod tests {
         }
         assert!(read([&bytes[..], &bytes[..]].concat()).is_err());
         let mut later = bytes.to_vec();
-        later[MAGIC.len()] = 2;
-        assert_eq!(read(later).unwrap_err(), RestoreError::OtherVersion { version: 2 });
+        later[MAGIC.len()] = 3;
+        assert_eq!(read(later).unwrap_err(), RestoreError::OtherVersion { version: 3 });
         let other = Identity::from_seed(&[9; 32]).unwrap();
         let error = PreparedRequest::from_bytes(bytes, &other).unwrap_err();
         assert_eq!(error, RestoreError::OtherCaller { actor: identity().did() });

@@ -256,6 +256,7 @@ impl Request {
             attempts: if is_new_write { Attempts::none_yet() } else { Attempts::default() },
             names_events: self.names_events,
             origin,
+            secrets_tag: secrets.as_deref().map(|it| secrets_tag(it, &message_id, identity)),
             secrets,
             chain,
             message_id,
@@ -275,6 +276,8 @@ impl Request {
 pub struct PreparedRequest {
     pub(crate) origin: Arc<Layer>,
     pub(crate) secrets: Option<Arc<Secrets>>,
+    /// A keyed hash of the secret headers, whose values the origin does not cover.
+    pub(crate) secrets_tag: Option<[u8; 16]>,
     /// The hash chain over the origin only.
     pub(crate) chain: Chain,
     pub(crate) message_id: [u8; 16],
@@ -404,6 +407,19 @@ impl<'a> Salts<'a> {
             }
         }
     }
+}
+
+/// Returns a hash of `secrets` that only `identity` can compute, so that nobody else can guess their values.
+pub(super) fn secrets_tag(
+    secrets: &Secrets,
+    message_id: &[u8; 16],
+    identity: &Identity,
+) -> [u8; 16] {
+    let mut headers = Vec::from_iter(secrets.iter());
+    headers.sort_by_key(|(name, _)| *name);
+    let mut parts = vec![&message_id[..]];
+    parts.extend(headers.iter().flat_map(|(name, value)| [name.as_bytes(), value]));
+    identity.derive(b"secret headers", &parts)
 }
 
 /// Returns the timestamp of `id` in microseconds since 1970.

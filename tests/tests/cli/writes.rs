@@ -82,6 +82,8 @@ fn pending_resends_only_the_same_request() {
         ("x-a:1", "x-a:1 -H x-a:1", "the field x-a"),
         ("x-a:1", "x-a:1 -H authorization:b", "the field authorization"),
         (" -H cookie:c", "", "secret header cookie"),
+        ("cookie:c", "cookie:d", "another value in a secret header"),
+        ("--pending p", "--pending p --save ./p", "pass two files"),
     ] {
         assert_has(&error(&shop.user.run(&line.replace(from, to)), 2), &[part]);
     }

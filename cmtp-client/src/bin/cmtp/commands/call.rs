@@ -165,9 +165,7 @@ impl Call {
         let target = self.target()?;
         self.fields = self.fields.into_iter().map(|field| target.header(field)).collect();
         let is_api = target.is_api();
-        if let Some(path) = &self.pending {
-            terminal::check_output("--pending", path)?;
-        }
+        self.check_pending_path()?;
         let file = ProofFile::new(self.save.as_deref())?;
         let called = target.fqmn().clone();
         let state_request = self.state_request(&called).map_err(Failure::usage)?;

@@ -1,6 +1,7 @@
 //! `--pending`: a stored request replaces that of the command line only if both are the same.
 
 use std::collections::BTreeSet;
+use std::path::absolute;
 
 use anyhow::{Context, bail, ensure};
 use cmtp_client::{Caller, Pending, PreparedRequest, Request};
@@ -10,9 +11,22 @@ use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_spec::binding;
 
 use crate::commands::call::{Call, secrets};
-use crate::terminal::say;
+use crate::terminal::{check_output, say};
 
 impl Call {
+    /// Fails if `--pending` names a file that cannot hold the request.
+    pub(super) fn check_pending_path(&self) -> anyhow::Result<()> {
+        let Some(path) = &self.pending else { return Ok(()) };
+        check_output("--pending", path)?;
+        // The file is removed at the end, and the proof would go with it.
+        ensure!(
+            self.save.as_ref().is_none_or(|save| absolute(save).ok() != absolute(path).ok()),
+            "--pending and --save both name {}; pass two files",
+            path.display()
+        );
+        Ok(())
+    }
+
     /// Loads the stored request, if there is one. `request` is that of the command line, without `-H`.
     pub(super) fn load_pending(
         &self,
@@ -40,7 +54,8 @@ impl Call {
         if let Some(part) = difference(saved.origin(), typed.origin()) {
             bail!("{} holds a request that differs in {part}; {FINISH_FIRST}", named());
         }
-        let pending = secrets::restore(pending, &self.fields).with_context(named)?;
+        let pending =
+            secrets::restore(pending, &self.fields, caller.identity()).with_context(named)?;
         say!("cmtp: sending the request that {} holds", named());
         Ok(Some(pending))
     }
@@ -109,7 +124,7 @@ fn difference(saved: &Layer, typed: &Layer) -> Option<String> {
     })
 }
 
-/// Each run has its own ID and deadline, and [`secrets::restore`] checks the names of the secret headers.
+/// Each run has its own ID and deadline, and [`secrets::restore`] checks the secret headers.
 const NOT_COMPARED: [&str; 3] = ["message-id", "not-after", binding::HTTP_SECRETS];
 const FINISH_FIRST: &str =
     "nothing was sent. Finish that request with its own command, or pass another file";

@@ -1,7 +1,7 @@
 //! Keeps the credentials among the `-H` options out of the journal (`[HTP-12]`).
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_client::{Answer, Pending, Request};
+use cmtp_client::{Answer, Identity, Pending, Request};
 use cmtp_codec::http::{RouteDescription, Secrets, header_name, is_always_secret, is_secret};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{Opcode, Status, binding};
@@ -83,7 +83,11 @@ pub(super) fn check_forwardable(fields: &[Field]) -> anyhow::Result<()> {
 }
 
 /// Gives a stored request its secret headers again, because its file has only their names.
-pub(super) fn restore(pending: Pending, fields: &[Field]) -> anyhow::Result<Pending> {
+pub(super) fn restore(
+    pending: Pending,
+    fields: &[Field],
+    identity: &Identity,
+) -> anyhow::Result<Pending> {
     let mut secrets = Secrets::default();
     for name in Secrets::named_by(pending.request().origin()) {
         let mut given = fields.iter().filter(|field| header_name(field) == Some(name)).peekable();
@@ -94,6 +98,10 @@ pub(super) fn restore(pending: Pending, fields: &[Field]) -> anyhow::Result<Pend
         );
         given.try_for_each(|field| push(&mut secrets, name, field))?;
     }
+    ensure!(
+        !pending.has_other_secrets(&secrets, identity),
+        "the request has another value in a secret header; pass the same one, or another file"
+    );
     Ok(pending.with_secrets(secrets))
 }
 
