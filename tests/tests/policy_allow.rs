@@ -131,6 +131,12 @@ fn a_permit_with_the_wrong_actions_is_reported_and_replaced() {
     node.cmtpd(&["policy", "allow", "0xE:news", "--user", "anonymous"]).succeeded();
     assert_eq!(permitted(&node), "0xE:news");
     assert_eq!(warnings(), "");
+    // A line with actions of the operator's own choice stays.
+    let own = r#"permit (principal == Persona::"anonymous", action == Action::"publish", resource in Fqmn::"0xE:news");"#;
+    let file = node.data().join("policies/allow.cedar");
+    fs::write(&file, own).unwrap();
+    node.cmtpd(&["policy", "allow", "0xE:news", "--user", "anonymous"]).succeeded();
+    assert!(fs::read_to_string(file).unwrap().contains(own));
 }
 
 #[test]

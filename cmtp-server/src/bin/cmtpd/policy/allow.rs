@@ -159,15 +159,33 @@ impl Permit<'_> {
         lines.join("\n")
     }
 
+    /// Returns whether this command has written `line` for the permit. A line with other actions is the
+    /// operator's own.
     fn has_line(self, line: &str) -> bool {
-        let resource = format!("resource in Fqmn::{:?});", PolicyName::of(self.target).as_str());
-        line.starts_with(&format!("permit ({}, action ", self.principal))
-            && (line.ends_with(&resource) || line.ends_with(&self.comment()))
+        let resource = PolicyName::of(self.target);
+        let is_direct = |actions| {
+            [false, true]
+                .into_iter()
+                .any(|writes| line == self.policy_of(&resource, actions, writes))
+        };
+        // A stored line may have `read` and `write`, whatever its opcode.
+        is_direct(Action::of_resource(resource.as_str()))
+            || is_direct(Action::of_resource("0xS"))
+            || line.starts_with(&format!("permit ({}, action ", self.principal))
+                && line.ends_with(&self.comment())
     }
 
     fn policy(self, resource: &Fqmn, allows_writes: bool) -> String {
         let resource = PolicyName::of(resource);
-        let [read, write] = Action::of_resource(resource.as_str());
+        self.policy_of(&resource, Action::of_resource(resource.as_str()), allows_writes)
+    }
+
+    fn policy_of(
+        self,
+        resource: &PolicyName,
+        [read, write]: [Action; 2],
+        allows_writes: bool,
+    ) -> String {
         let action = if allows_writes {
             format!(r#"in [Action::"{read}", Action::"{write}"]"#)
         } else {
