@@ -95,6 +95,9 @@ fn misrouted(
     let hint = match unmeant.filter(|_| !is_unreadable) {
         Some(word) => match intended_service(routes, target, word, is_permitted) {
             Some(intended) => format!("; {} {}?", binding::DETAIL_SUGGESTION, intended.target()),
+            None if origin.literal(binding::HTTP_PATH).is_some() => {
+                format!(", because it has no API named {word:?}; `cmtp ls` lists its APIs")
+            }
             None => storing_hint(route, word),
         },
         None => format!("; the service at {} accepts no writes", read.target()),

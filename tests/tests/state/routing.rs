@@ -28,6 +28,7 @@ fn a_write_without_a_route_creates_a_key_only_if_it_is_meant_for_state() {
         ("0x001:new", &[], true),
         ("cache:new", &[], true),
     ];
+    assert!(fixture.call("other/create", &["--data=y"]).err().contains("no API named \"other\""));
     for is_batch in [true, false] {
         for (key, headers, is_stored) in table {
             let (first, rest) = key.split_once(':').unwrap();
