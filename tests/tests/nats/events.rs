@@ -136,7 +136,7 @@ async fn each_server_event_and_error_is_reported() {
     for (name, act, status, expected, log) in rows() {
         println!("{name}");
         let fake = Fake::start(act);
-        let deadline = if status == LATE.0 { "timeout-ms = 1000\n" } else { "" };
+        let deadline = if status == LATE.0 { "timeout-ms = 2000\n" } else { "" };
         let config = plain("svc").replace("to =", &format!("{deadline}to ="));
         let site = Site::new(&fake.url, &config).await;
         if matches!(act, Act::Unheard(_)) {

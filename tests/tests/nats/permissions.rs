@@ -71,6 +71,7 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     let answer = site.call("0xSW:other", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
     site.logged("does not let the node publish to other").await;
+    site.healthy("NATS has denied requests on other").await;
     site.node.assert_log_lacks("pw@");
     // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));

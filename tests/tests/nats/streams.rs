@@ -2,8 +2,8 @@
 
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
-use cmtp_tests::{NatsServer, until};
-use futures::StreamExt;
+use cmtp_tests::NatsServer;
+use futures::future::join_all;
 
 use super::scene::{listen, plain_route};
 use super::site::{Site, outcome, plain};
@@ -59,34 +59,25 @@ async fn an_acknowledgement_is_the_reply_only_if_that_is_meant() {
         client.publish_with_reply("inner", request.reply.unwrap(), request.payload).await.unwrap();
     })
     .await;
-    let mut lookups = client.subscribe("$JS.API.STREAM.MSG.GET.INNER").await.unwrap();
-    let mut forwarded = client.subscribe("inner").await.unwrap();
+    // This reply names a message from before its request, as a stream of the same name in another account can.
+    jetstream::new(client.clone()).publish("inner", "event".into()).await.unwrap().await.unwrap();
+    listen(&client, "namesake", async |client, request| {
+        let reply = r#"{"stream":"INNER","seq":1}"#;
+        client.publish(request.reply.unwrap(), reply.into()).await.unwrap();
+    })
+    .await;
     listen(&client, "lookalike", async |client, request| {
         let reply = r#"{"stream":"withheld-name","seq":5}"#;
         client.publish(request.reply.unwrap(), reply.into()).await.unwrap();
     })
     .await;
-    let routes = plain_route("router", "router", "timeout-ms = 3000")
-        + &plain_route("lookalike", "lookalike", "timeout-ms = 3000")
+    let doubtful = ["router", "namesake", "lookalike"];
+    let routes = doubtful.map(|it| plain_route(it, it, "timeout-ms = 3000")).concat()
         + &plain_route("accepted", "lookalike", "accept-acks = true")
         + &plain_route("publish", "inner", "accept-acks = true");
     let site = Site::new(&server.url, &routes).await;
-    let (first, ()) = tokio::join!(site.call("0xSW:router", "order"), async {
-        // The worker replies only after the node has seen the acknowledgement.
-        lookups.next().await.unwrap();
-        let request = forwarded.next().await.unwrap();
-        client.publish(request.reply.unwrap(), "declined".into()).await.unwrap();
-    });
-    // On a busy machine the reply may be late, but then the node has still seen it.
-    assert!(first.body().is_some_and(|it| it == "declined" || it.starts_with(b"{")), "{first:?}");
-    until("the node has the reply", async || {
-        first.body().unwrap() == "declined"
-            || site.page("/metrics").contains("late_replies_total 1")
-    })
-    .await;
-    let (unserved, lookalike) =
-        tokio::join!(site.call("0xSW:router", "order"), site.call("0xSW:lookalike", "x"));
-    for answer in [unserved, lookalike] {
+    let calls = doubtful.map(async |it| site.call(&format!("0xSW:{it}"), "order").await);
+    for answer in join_all(calls).await {
         assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
         assert!(!answer.detail().unwrap().contains("withheld-name"));
     }

@@ -5,9 +5,11 @@
 //! so finding no stream on the request's subject proves nothing. A service may also pass on the
 //! acknowledgement of a message of its own. Only the stored message tells the two apart.
 
+use std::time::Duration;
+
 use async_nats::Message;
 use bytes::Bytes;
-use cmtp_spec::{SECOND, headers};
+use cmtp_spec::headers;
 use data_encoding::BASE64;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -47,16 +49,22 @@ struct Stored {
     time: String,
 }
 
+/// JetStream's description of a stream.
+#[derive(Deserialize)]
+struct StreamInfo {
+    /// The time on the stream's server.
+    ts: String,
+}
+
 /// The message that a stream has stored, compared with the node's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StoredMessage {
     /// A request of a node, so the stream has sent the acknowledgement.
     Request,
-    /// The request's payload without its headers. The service has stored it, or has forwarded the
-    /// request to a recorded subject, from which the reply may still come.
+    /// The request's payload without its headers, which is also what a service forwards.
     Payload,
-    /// Another message, which the service has stored during the request.
-    Other,
+    /// Another message, which was stored at this time on the server's clock.
+    Other(Timestamp),
 }
 
 impl Acknowledgement {
@@ -84,8 +92,8 @@ impl Acknowledgement {
         self.error.is_none()
     }
 
-    /// Returns the subject and the payload that request the acknowledged message, if one was stored.
-    pub(super) fn lookup(&self) -> Option<(String, Bytes)> {
+    /// Returns the subject of an `operation` of JetStream's API on the stream, if that has stored a message.
+    pub(super) fn subject_of(&self, operation: &str) -> Option<String> {
         // Anyone who can reply chooses these names.
         let is_token = |name: &str| {
             let is_special = |it: char| it.is_whitespace() || it.is_control() || ".*>".contains(it);
@@ -96,36 +104,45 @@ impl Acknowledgement {
             Some(domain) if is_token(domain) => format!("$JS.{domain}.API"),
             Some(_) => return None,
         };
-        (self.is_success() && is_token(&self.stream)).then(|| {
-            let payload = json!({ "seq": self.seq }).to_string();
-            (format!("{api}.STREAM.MSG.GET.{}", self.stream), payload.into())
-        })
+        (self.is_success() && is_token(&self.stream))
+            .then(|| format!("{api}.STREAM.{operation}.{}", self.stream))
+    }
+
+    /// Returns the payload that requests the acknowledged message.
+    pub(super) fn selector(&self) -> Bytes {
+        json!({ "seq": self.seq }).to_string().into()
     }
 }
 
 impl StoredMessage {
-    /// Reads the response to a lookup. The node's request had `payload`, and was `sent` at this time in
-    /// microseconds since 1970. Returns `None` if the response says nothing about that request.
-    pub(super) fn read(response: &[u8], payload: &[u8], sent: u64) -> Option<Self> {
+    /// Reads the response to `MSG.GET`. The node's request had `payload`.
+    pub(super) fn read(response: &[u8], payload: &[u8]) -> Option<Self> {
         let Lookup { message } = serde_json::from_slice(response).ok()?;
         let block = BASE64.decode(message.hdrs.as_bytes()).ok()?;
-        if String::from_utf8_lossy(&block).contains(headers::MESSAGE_ID) {
-            return Some(Self::Request);
-        }
-        let stored =
-            u64::try_from(message.time.parse::<Timestamp>().ok()?.as_microsecond()).ok()?;
-        // An older message may be in another account's stream of the same name.
-        if stored + CLOCK_SKEW < sent {
-            return None;
-        }
-        Some(if message.data == BASE64.encode(payload) { Self::Payload } else { Self::Other })
+        Some(if String::from_utf8_lossy(&block).contains(headers::MESSAGE_ID) {
+            Self::Request
+        } else if message.data == BASE64.encode(payload) {
+            Self::Payload
+        } else {
+            Self::Other(message.time.parse().ok()?)
+        })
     }
+}
+
+/// Returns whether a message was `stored` during a request that began `elapsed` before the response `info`
+/// arrived. An older message may be in another account's stream of the same name.
+///
+/// Both times are the server's, so its clock need not agree with the node's.
+pub(super) fn is_stored_during(stored: Timestamp, info: &[u8], elapsed: Duration) -> bool {
+    let began = || {
+        let StreamInfo { ts } = serde_json::from_slice(info).ok()?;
+        ts.parse::<Timestamp>().ok()?.checked_sub(elapsed).ok()
+    };
+    began().is_some_and(|began| began <= stored)
 }
 
 /// Maximum size of an acknowledgement in bytes. Stream and domain names have at most 255 each.
 const ACKNOWLEDGEMENT_MAX: usize = 1024;
-/// The time by which the clock of NATS may be behind the node's, in microseconds.
-const CLOCK_SKEW: u64 = 2 * SECOND;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -175,7 +192,7 @@ mod tests {
             ("", None, None),
         ];
         for (payload, header, expected) in table {
-            let subject = parse(payload, header).map(|it| it.lookup().map(|(subject, _)| subject));
+            let subject = parse(payload, header).map(|it| it.subject_of("MSG.GET"));
             assert_eq!(subject.as_ref().map(Option::as_deref), expected, "{payload} {header:?}");
         }
     }
@@ -184,22 +201,31 @@ mod tests {
     fn compares_the_stored_message_with_the_request() {
         // [NAT-39]
         let time = "2027-01-05T10:00:00.5Z";
-        let stored = u64::try_from(time.parse::<Timestamp>().unwrap().as_microsecond()).unwrap();
+        let other = Some(StoredMessage::Other(time.parse().unwrap()));
         let with = |block: &str, data: &str| {
             let [hdrs, data] = [block, data].map(|it| BASE64.encode(it.as_bytes()));
             json!({ "message": { "hdrs": hdrs, "data": data, "time": time } })
         };
         let table = [
-            (json!({ "message": { "time": time } }), stored, Some(StoredMessage::Other)),
-            (with("Nats-Msg-Id: 1", "event"), stored + SECOND, Some(StoredMessage::Other)),
-            (with("", "order"), stored, Some(StoredMessage::Payload)),
-            (with("cmtp-message-id: 01", "order"), stored, Some(StoredMessage::Request)),
-            (with("", "event"), stored + 60 * SECOND, None),
-            (json!({ "error": { "code": 404 } }), stored, None),
+            (json!({ "message": { "time": time } }), other),
+            (with("Nats-Msg-Id: 1", "event"), other),
+            (with("", "order"), Some(StoredMessage::Payload)),
+            (with("cmtp-message-id: 01", "order"), Some(StoredMessage::Request)),
+            (json!({ "error": { "code": 404 } }), None),
         ];
-        for (response, sent, expected) in table {
-            let found = StoredMessage::read(response.to_string().as_bytes(), b"order", sent);
+        for (response, expected) in table {
+            let found = StoredMessage::read(response.to_string().as_bytes(), b"order");
             assert_eq!(found, expected, "{response}");
         }
+    }
+
+    #[test]
+    fn a_message_from_before_the_request_proves_nothing() {
+        // [NAT-39]
+        let stored = "2027-01-05T10:00:00.500Z".parse().unwrap();
+        let info = br#"{"ts":"2027-01-05T10:00:00.510Z"}"#;
+        assert!(is_stored_during(stored, info, Duration::from_millis(11)));
+        assert!(!is_stored_during(stored, info, Duration::from_millis(9)));
+        assert!(!is_stored_during(stored, br#"{"error":{}}"#, Duration::from_secs(9)));
     }
 }

@@ -12,10 +12,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::{self, in_time};
+use crate::clock::in_time;
 use crate::config::{Destination, RouteConfig};
 use crate::upstream::nats::Bus;
-use crate::upstream::nats::acknowledgement::{Acknowledgement, StoredMessage};
+use crate::upstream::nats::acknowledgement::{Acknowledgement, StoredMessage, is_stored_during};
 use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::isolation::Subjects;
 use crate::upstream::nats::link::{Outgoing, SentRequest};
@@ -30,8 +30,8 @@ pub(super) struct Requester {
     is_layered: bool,
     /// Whether the operator says that an acknowledgement is the reply.
     accepts_acks: bool,
-    /// The requests that have timed out since the last reply.
-    timeouts: AtomicU32,
+    /// The requests that have timed out or were denied since the last reply.
+    misses: AtomicU32,
 }
 
 /// The acknowledgements of one request that were not taken for its reply.
@@ -46,9 +46,14 @@ struct Skipped {
 /// The facts by which a stored message is compared with a request.
 struct Original {
     payload: Bytes,
-    /// The time of sending, in microseconds since 1970.
-    time: u64,
-    time_left: Duration,
+    started: Instant,
+    deadline: Instant,
+}
+
+/// The sender of an acknowledgement.
+enum Author {
+    Service,
+    Stream,
 }
 
 impl Requester {
@@ -67,7 +72,7 @@ impl Requester {
             subjects: bus.links.subjects(name),
             is_layered,
             accepts_acks: matches!(route.service(), Destination::PlainNats(it) if it.accepts_acks),
-            timeouts: AtomicU32::new(0),
+            misses: AtomicU32::new(0),
         }
     }
 
@@ -84,7 +89,7 @@ impl Requester {
         // [NAT-40] As with HTTP, giving up after half of the time lets the caller learn that nothing
         // was sent.
         let send_by = started + time_left / 2;
-        let original = Original { payload: request.payload.clone(), time: clock::now(), time_left };
+        let original = Original { payload: request.payload.clone(), started, deadline };
         let sending = in_time(|| send_by, self.send(request, send_by));
         let mut sent = sending.await.map_err(|_elapsed| RequestFailure::Stalled)??;
         let mut skipped = Skipped::default();
@@ -92,7 +97,15 @@ impl Requester {
         let reply = in_time(ends, self.reply(&mut sent, &original, &mut skipped)).await;
         self.warn_of(&skipped);
         match reply {
-            Ok(reply) => reply.inspect(|_| self.count_reply()),
+            Ok(Ok(reply)) => {
+                self.count_reply();
+                Ok(reply)
+            }
+            Ok(Err(failure @ (RequestFailure::Forbidden | RequestFailure::MaybeForbidden))) => {
+                self.count_denial();
+                Err(failure)
+            }
+            Ok(Err(failure)) => Err(failure),
             Err(_elapsed) if skipped.stream.is_some() => Err(RequestFailure::OnlyAcknowledged),
             Err(_elapsed) => {
                 if time_left >= SILENCE_MIN {
@@ -153,55 +166,57 @@ impl Requester {
                     skipped.stream = Some(printable(&it.stream));
                     if !self.is_layered && lookups.len() < LOOKUPS_MAX {
                         lookups.push(Box::pin(async move {
-                            (self.look_up(&it, original).await, message)
+                            (self.author_of(&it, original).await, message)
                         }));
                     }
                 }
             }
             received = loop {
-                let (stored, message) = tokio::select! {
+                let (author, message) = tokio::select! {
                     biased;
                     next = sent.next() => break next?,
                     Some(result) = lookups.next() => result,
                 };
-                match stored {
-                    Some(StoredMessage::Request) => skipped.is_of_stream = true,
-                    // On this route, a reply has followed such an acknowledgement before.
-                    Some(StoredMessage::Payload) if self.is_recorded() => {}
-                    Some(StoredMessage::Payload | StoredMessage::Other) => {
+                match author {
+                    Some(Author::Service) => {
                         *skipped = Skipped::default();
                         return Ok(message);
                     }
+                    Some(Author::Stream) => skipped.is_of_stream = true,
                     None => {}
                 }
             };
         }
     }
 
-    /// Reads the acknowledged message. If another reply may follow, gives it time to arrive.
-    async fn look_up(
+    /// Asks JetStream whose message an acknowledgement is for. Returns `None` if in doubt.
+    async fn author_of(
         &self,
         acknowledgement: &Acknowledgement,
         original: &Original,
-    ) -> Option<StoredMessage> {
-        let (subject, payload) = acknowledgement.lookup()?;
-        // A lookup for each call would load JetStream.
-        if self.is_recorded() {
+    ) -> Option<Author> {
+        // The service's reply usually follows, and a lookup for each call would load JetStream.
+        if self.subjects.is_recorded.load(Ordering::Relaxed) {
             sleep(LOOKUP_DELAY).await;
         }
-        let request =
-            Outgoing { subject: &subject, headers: HeaderMap::new(), payload, is_write: false };
-        let mut sent = self.send(request, Instant::now() + original.time_left).await.ok()?;
-        let Received::Reply(response) = sent.next().await.ok()? else { return None };
-        let stored = StoredMessage::read(&response.payload, &original.payload, original.time)?;
-        if stored == StoredMessage::Payload {
-            sleep(FORWARD_WAIT.min(original.time_left / 2)).await;
+        let query = async |operation: &'static str, payload: Bytes| {
+            let subject = &acknowledgement.subject_of(operation)?;
+            let request = Outgoing { subject, headers: HeaderMap::new(), payload, is_write: false };
+            match self.send(request, original.deadline).await.ok()?.next().await.ok()? {
+                Received::Reply(response) => Some(response.payload),
+                Received::Acknowledgement(..) => None,
+            }
+        };
+        let response = query("MSG.GET", acknowledgement.selector()).await?;
+        match StoredMessage::read(&response, &original.payload)? {
+            StoredMessage::Request => Some(Author::Stream),
+            StoredMessage::Payload => None,
+            StoredMessage::Other(stored) => {
+                let info = query("INFO", Bytes::new()).await?;
+                is_stored_during(stored, &info, original.started.elapsed())
+                    .then_some(Author::Service)
+            }
         }
-        Some(stored)
-    }
-
-    fn is_recorded(&self) -> bool {
-        self.subjects.is_recorded.load(Ordering::Relaxed)
     }
 
     fn warn_of(&self, skipped: &Skipped) {
@@ -221,8 +236,16 @@ impl Requester {
         self.bus.links.metrics.troubles.warn(TroubleKind::Stream, name, text);
     }
 
+    fn count_denial(&self) {
+        self.misses.fetch_add(1, Ordering::Relaxed);
+        let name = &self.subjects.name;
+        let text =
+            format!("NATS has denied requests on {name}: check the permissions of the node's user");
+        self.bus.links.metrics.troubles.warn(TroubleKind::Publish, name, text);
+    }
+
     fn count_timeout(&self) {
-        if self.timeouts.fetch_add(1, Ordering::Relaxed) >= TIMEOUTS_MAX {
+        if self.misses.fetch_add(1, Ordering::Relaxed) >= TIMEOUTS_MAX {
             let name = &self.subjects.name;
             let text = format!(
                 "requests on {name} time out: the service is stuck, or it is down and another NATS \
@@ -233,9 +256,11 @@ impl Requester {
     }
 
     fn count_reply(&self) {
-        if self.timeouts.load(Ordering::Relaxed) > 0 {
-            self.timeouts.store(0, Ordering::Relaxed);
-            self.bus.links.metrics.troubles.clear(TroubleKind::Silence, &self.subjects.name);
+        if self.misses.load(Ordering::Relaxed) > 0 {
+            self.misses.store(0, Ordering::Relaxed);
+            for kind in [TroubleKind::Silence, TroubleKind::Publish] {
+                self.bus.links.metrics.troubles.clear(kind, &self.subjects.name);
+            }
         }
     }
 }
@@ -246,8 +271,6 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(5);
 const LOOKUPS_MAX: usize = 4;
 /// Time for the service's reply before a lookup, on a route whose requests a stream records.
 const LOOKUP_DELAY: Duration = Duration::from_millis(250);
-/// Time for the reply to a request that the service may have forwarded.
-const FORWARD_WAIT: Duration = Duration::from_secs(1);
 /// The shortest wait that says anything about the service.
 const SILENCE_MIN: Duration = Duration::from_millis(500);
 /// Timeouts in a row that cause no warning yet.

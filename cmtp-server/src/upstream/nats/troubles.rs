@@ -33,6 +33,8 @@ pub(crate) enum TroubleKind {
     Break,
     /// The server has no connection left for an isolated route.
     ConnectionLimit,
+    /// The server denies the requests of a route.
+    Publish,
     /// A JetStream stream acknowledges a route's requests.
     Stream,
     /// A route's requests are delivered, and get no reply.
