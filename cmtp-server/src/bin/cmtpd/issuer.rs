@@ -42,7 +42,7 @@ enum Command {
 ///
 /// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
 /// checked only with --persona, which also prints the nonce that the persona must request from the
-/// provider. The rules are those of a login, or with `door = true` those of a shared door. With [https],
+/// provider. The rules are those of a login, or with `door = true` those of a shared door. With `https`,
 /// the token must also name a user. The token is read from a file or standard input, because other
 /// users of this machine can see the command line.
 ///
