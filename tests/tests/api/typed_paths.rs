@@ -102,9 +102,10 @@ fn policy_allow_gives_and_takes_access_at_once() {
     assert!(may("shop/", &[]) && may("shop/v2", &[]));
 
     // User text stays text.
-    let hostile = policy(
-        r#"allow shop/a"b --group x",action,resource);permit(principal,action,resource);//\"#,
-    );
+    let hostile = policy(&format!(
+        r#"allow shop/a"b --group x",action,resource);permit(principal,action,resource);//\ --config {}"#,
+        node.data().join("cmtpd.toml").display()
+    ));
     assert!(hostile.succeeded().err().contains("no caller can be in"));
     policy("explain --user anonymous --target shop/a").exited(1);
     assert!(policy("allow shops --as ada").succeeded().err().contains("no API named shops"));
