@@ -89,12 +89,16 @@ fn sections(
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let text = read_pem(path, read_file)?.replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.map_err(|error| invalid(path, format!("invalid PEM: {error}")))?;
-    if chain.is_empty() {
-        let cause = "there is no certificate in it; expected a line BEGIN CERTIFICATE";
-        return Err(invalid(path, cause.to_owned()));
+    match chain {
+        Ok(chain) if !chain.is_empty() => Ok(chain),
+        Err(error) if text.contains("BEGIN CERTIFICATE") => {
+            Err(invalid(path, format!("invalid PEM: {error}")))
+        }
+        _ => {
+            let cause = "there is no certificate in it; expected a line BEGIN CERTIFICATE";
+            Err(invalid(path, cause.to_owned()))
+        }
     }
-    Ok(chain)
 }
 
 /// Reads a certificate chain and the private key of its first certificate, which must be X.509 v3.
