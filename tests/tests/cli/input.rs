@@ -17,6 +17,8 @@ fn a_text_never_sends_a_file() {
     for (number, text) in (1..).zip(["@secret", "@-", "--lines", "--json"]) {
         user.run(&format!("pub chat --data-raw {text}")).succeeded();
         assert_has(&user.run(&format!("sub chat --from {number} --count 1")).out(), &[text]);
+        user.run(&format!("put 0x001:other -- {text}")).succeeded();
+        assert_eq!(user.run("get 0x001:other").out(), text);
         user.run(&format!("put 0x001:note --data-raw {text}")).succeeded();
         assert_eq!(user.run("get 0x001:note").out(), text);
         assert_eq!(user.run(&format!("call 0xS:echo --data-raw {text}")).out(), text);
