@@ -189,14 +189,10 @@ impl<'a> Exchange<'a, '_> {
             Err(refusal) => return Ok(Err(refusal).into()),
         };
         let is_sent_write = targets.last().is_write() && job.handling.dispatch.is_some();
-        let mut time_left = job.time_left;
-        if is_sent_write {
-            // [NAT-40] The wait for the intent counts, and a write is never sent after its deadline.
-            time_left = time_left.saturating_sub(job.started.elapsed());
-            if time_left.is_zero() {
-                return Ok(Err(CallEnd::Undelivered.refusal(SLOW_INTENT, true)).into());
-            }
-        }
+        let time_left = match job.time_left_to_send(targets) {
+            Ok(time_left) => time_left,
+            Err(refusal) => return Ok(Err(refusal).into()),
+        };
         let call = &Call {
             subject: job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject),
             dispatched: job.layers.as_deref(),
@@ -280,6 +276,19 @@ impl<'a> Exchange<'a, '_> {
 }
 
 impl Job<'_> {
+    /// Returns the time from now to the deadline. Every call passes this check just before it is sent.
+    pub(super) fn time_left_to_send(&self, targets: &Targets<'_>) -> Result<Duration, Refusal> {
+        if !targets.last().is_write() || self.handling.dispatch.is_none() {
+            return Ok(self.time_left);
+        }
+        // [NAT-40] The wait for the intent counts, and a write is never sent after its deadline.
+        let time_left = self.time_left.saturating_sub(self.started.elapsed());
+        if time_left.is_zero() {
+            return Err(CallEnd::Undelivered.refusal(SLOW_INTENT, true));
+        }
+        Ok(time_left)
+    }
+
     pub(super) fn is_callers_deadline(&self) -> bool {
         self.time_left < self.route.timeout
     }

@@ -128,7 +128,11 @@ async fn await_head(
     let is_write = targets.last().is_write();
     let span = record::span(exchange);
     let subject = job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject);
-    let call = &Call { subject, ..exchange.call(targets, job.time_left) };
+    let time_left = match job.time_left_to_send(targets) {
+        Ok(time_left) => time_left,
+        Err(refusal) => return Ok(Head::Arrived(Box::new(Err(refusal).into()))),
+    };
+    let call = &Call { subject, ..exchange.call(targets, time_left) };
     let mut cut = until_cut(exchange, targets, stop, flow.kind(), false);
     let rights = &|| targets.rights();
     let mut running = work.run(Context {
@@ -144,7 +148,7 @@ async fn await_head(
     });
     let started = Instant::now();
     let deadline = match flow.kind() {
-        DuplexKind::WebSocket => Some(started + job.time_left),
+        DuplexKind::WebSocket => Some(started + time_left),
         _ => job.handling.time_max.and_then(|time| started.checked_add(time)),
     };
     let arrived = |outcome| Ok(Head::Arrived(Box::new(outcome)));

@@ -183,3 +183,28 @@ fn a_full_disk_ends_the_call() {
     assert!(bytes_of(&layers, Step::INPUT)[50_000..].starts_with(&rest));
     assert_unknown(&layers, "");
 }
+
+#[test]
+fn a_write_that_waits_for_the_disk_until_its_deadline_is_never_sent() {
+    // [NAT-40]
+    let volume = Volume::new(32);
+    let journal = "[journal]\nsegment-bytes = 1048576";
+    let duplex = Duplex::with("timeout-ms = 500", journal, Some(volume.path()), &[]);
+    let entrance = duplex.listener();
+    let mut first = entrance.upload(Some(1_000_000));
+    first.write(pattern(1_000));
+    duplex.api.accept().1.respond(400, "");
+    assert_eq!(first.response().status(), 400);
+
+    let frozen = volume.freeze();
+    let mut client = entrance.upload(Some(1_000_000));
+    client.write(pattern(1_000));
+    until("the node reports the stall", || {
+        (entrance.call("GET /.cmtp/healthz").to(&entrance.door).status() != 200).then_some(())
+    });
+    drop(frozen);
+    let response = client.response();
+    assert_eq!(response.status(), 503, "{response}");
+    assert!(response.text().contains("waited for its journal"), "{response}");
+    duplex.api.assert_unused();
+}
