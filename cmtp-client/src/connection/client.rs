@@ -208,7 +208,8 @@ impl Client {
         let host = url::without_zone(host);
         let established = self.establish_with_fallback(address, host, trust, keep_alive).await?;
         let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
-        let wire = Wire::new(established, self.limits, logs, numbers);
+        let mut wire = Wire::new(established, self.limits, logs, numbers);
+        wire.mark_if_local()?;
         let (identity, tokens) = (&self.identity, &self.tokens);
         let login = self.login.clone();
         let mut authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
@@ -443,7 +444,7 @@ const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
 }
 
 pub(super) fn transport(idle_timeout: Duration) -> TransportConfig {
-    let mut transport = TransportConfig::default();
+    let mut transport = cmtp_base::quic_transport();
     // [QUI-4] A node MUST NOT open bidirectional streams.
     transport.max_concurrent_bidi_streams(VarInt::from_u32(0));
     transport.max_concurrent_uni_streams(VarInt::from_u32(NODE_STREAMS));

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::{KeyList, PublicKey, Verified};
-use cmtp_spec::{CloseCode, KeyUse};
+use cmtp_base::LocalMark;
+use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
+use cmtp_spec::{CloseCode, KeyUse, binding};
 use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -40,6 +41,7 @@ pub(crate) struct Wire {
     /// Ids of the streams for which to send STOP.
     stops: mpsc::UnboundedSender<u64>,
     watcher: JoinHandle<()>,
+    local_mark: Option<LocalMark>,
 }
 
 /// A newly authenticated connection, with the node's initial settings and keys.
@@ -86,7 +88,18 @@ impl Wire {
             knows_log,
             stops,
             watcher,
+            local_mark: None,
         }
+    }
+
+    /// [POL-19] Lets a node on this machine tell the connection from one that comes through a proxy.
+    pub(crate) fn mark_if_local(&mut self) -> Result<(), ConnectError> {
+        if self.quic.remote_address().ip().to_canonical().is_loopback() {
+            let exporter = self.exporter(binding::EXPORTER_LABEL_AUTH)?;
+            // Few calls need the mark, and the node's rejection of those names the cure.
+            self.local_mark = LocalMark::set(&Digest::of(&exporter)).ok();
+        }
+        Ok(())
     }
 
     /// Exports a secret that only the two endpoints know: E of chapter 9, or E_s of chapter 22.

@@ -116,7 +116,7 @@ fn denial(request: &str, decision: &Decision) -> Refusal {
 /// The active policy set, and the directory in which the operator edits it.
 pub(crate) struct ActivePolicies {
     dir: PathBuf,
-    /// APIs that every caller may use, unless a policy names them.
+    /// APIs that every caller on this machine may use, unless a policy names them.
     pub(crate) local_apis: Vec<ApiName>,
     active: watch::Sender<Arc<Decider>>,
     watcher: Mutex<Watcher>,

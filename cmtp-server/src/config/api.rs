@@ -511,7 +511,7 @@ impl Config {
     }
 
     /// Returns the APIs from [`Config::add_api`] that every caller on this machine can also reach
-    /// directly. A proxy's clients look like such callers, so the log and the manual warn of that.
+    /// directly.
     pub(crate) fn local_apis(&self) -> Vec<ApiName> {
         // A Unix socket has its own permissions.
         let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();

@@ -15,5 +15,7 @@ pub(crate) mod listener;
 pub(crate) mod member;
 pub(crate) mod outbox;
 pub(crate) mod relay;
+#[cfg(test)]
+mod reordering;
 pub(crate) mod request;
 pub(crate) mod state;

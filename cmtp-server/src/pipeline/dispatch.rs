@@ -10,6 +10,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status, Step, binding};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::access::local_apis::check_local_caller;
 use crate::clock::in_time;
 use crate::config::Withheld;
 use crate::pipeline::admit;
@@ -65,6 +66,9 @@ impl<'a> Exchange<'a, '_> {
         let route = known.or_else(|| live.routes.find_for(target, origin)).ok_or_else(missing)?;
         if admitted.token.peer().is_some() {
             route.check_forwarded()?;
+        }
+        if !targets.iam.policies.local_apis.is_empty() {
+            check_local_caller(admitted.access(), target, &self.credentials.exporter_digest)?;
         }
         live.routes.check_misrouted(route, target, origin, |other| targets.permits(other))?;
         let named = derived.and_then(|it| it.user.as_ref());

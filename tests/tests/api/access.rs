@@ -7,11 +7,12 @@ use cmtp_spec::KeyUse;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::forged::ForgedNode;
 use cmtp_tests::load::Caller;
+use cmtp_tests::mesh::Relay;
 use cmtp_tests::{Home, Node, OutputExt, until};
 use serde_json::{Value, json};
 
 use super::client::Call;
-use super::scene::{SHOP, Scene, request};
+use super::scene::{PERMIT_ALL, SHOP, Scene, request};
 use super::upstream::Upstream;
 
 fn run(door: &mut Command) -> Output {
@@ -108,5 +109,37 @@ async fn a_local_api_is_open_until_a_policy_names_it() {
     scene.rejects(&door, &Call::new("POST /"), 403);
     scene.passes(&door, &Call::new("POST /public"));
     scene.passes(&other, &Call::new("GET /a"));
+    scene.audit();
+}
+
+#[test]
+fn a_local_api_is_closed_to_logins_from_other_machines() {
+    // [POL-19]
+    let upstream = Upstream::start();
+    let serve = format!("exec \"$@\" --api shop={}", upstream.url());
+    let node = Node::start_wrapped("", &["sh", "-c", &serve, "sh"]);
+    let scene = Scene { node, upstream, home: Home::new() };
+    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let proxy = Relay::start(&scene.node.address);
+    let call = |options: &[&str], is_remote: bool| {
+        let mut call = scene.home.command();
+        call.args(["call", &format!("cmtp://{}/0xS:shop:a", proxy.address)]).args(options);
+        if is_remote {
+            // The client then binds its mark where the node does not look, as on another machine.
+            call.env("CMTP_TEST_PORTABLE", "1");
+        }
+        let output = call.output().unwrap();
+        assert_eq!(scene.upstream.take().len(), usize::from(output.status.success()), "{output:?}");
+        output
+    };
+    call(&["--login"], false).succeeded();
+    call(&["--token", &token], true).succeeded();
+    let rejected = call(&["--login"], true);
+    assert!(rejected.err().contains("open only to programs on the node's machine"), "{rejected:?}");
+
+    scene.add_policy(PERMIT_ALL);
+    cmtp_tests::witness::until("the policy applies", || {
+        call(&["--login"], true).status.success().then_some(())
+    });
     scene.audit();
 }

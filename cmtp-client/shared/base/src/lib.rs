@@ -11,6 +11,8 @@ pub mod files;
 mod http_client;
 mod issuer_nonce;
 mod journal_lock;
+#[cfg(unix)]
+mod local_mark;
 #[cfg(feature = "manual")]
 pub mod manual;
 #[doc(hidden)]
@@ -32,6 +34,8 @@ pub mod text;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod tls;
+#[cfg(feature = "quic")]
+mod transport;
 mod urls;
 
 #[cfg(feature = "http")]
@@ -41,10 +45,14 @@ pub use crate::http_client::{HttpClientOptions, retry_after, system_tls};
 pub use crate::http_client::{http_agent, tls_trusting};
 pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
+#[cfg(unix)]
+pub use crate::local_mark::LocalMark;
 #[doc(hidden)]
 pub use crate::plural::count;
 #[cfg(feature = "http")]
 pub use crate::proxy::{bypasses_proxy, proxy_for};
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
+#[cfg(feature = "quic")]
+pub use crate::transport::quic_transport;
 pub use crate::urls::without_password;

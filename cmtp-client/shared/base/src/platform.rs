@@ -10,6 +10,7 @@ mod portable;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Gid;
@@ -70,6 +71,9 @@ by_system! {
 
     /// Returns the machine's name, if the system reports it.
     fn host_name() -> Option<String>;
+
+    /// Returns the address of a Unix socket that every user of this machine can bind and reach.
+    fn local_socket(name: &str) -> io::Result<SocketAddr>;
 }
 
 /// Returns the groups of this process.

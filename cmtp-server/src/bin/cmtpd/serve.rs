@@ -76,8 +76,8 @@ pub(crate) struct Serve {
     ///
     /// Callers use the API with `cmtp call`, through --https, or through `cmtp door --for NAME`.
     /// `cmtpd policy allow` gives them access. Without --https, and if the node and the API both listen on
-    /// loopback addresses, every caller may use the API until one of your policies names it. That includes
-    /// other machines, if a proxy or a tunnel leads to the node. It does not apply if --bus has credentials.
+    /// loopback addresses, every user of this machine may use the API until one of your policies names it.
+    /// That does not apply if --bus has credentials.
     #[arg(long, value_name = "NAME=URL", value_parser = api)]
     api: Vec<(ApiName, String)>,
     /// Store only hashes of the requests and responses at this path of --api, such as /login; may be repeated.

@@ -401,7 +401,7 @@ pub(super) fn resetting(derived: impl Fn(&str) -> [u8; 32], epoch: Option<u64>) 
 
 fn transport(node: &Node) -> TransportConfig {
     let limits = &node.pipeline().limits;
-    let mut transport = TransportConfig::default();
+    let mut transport = cmtp_base::quic_transport();
     // [LIM-4] At most `request-streams` request streams are open at a time.
     let streams = limits.request_streams.min(limits.stranger_streams);
     // Raised once a token is accepted, like the windows.

@@ -5,7 +5,9 @@ use std::io;
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -104,6 +106,10 @@ pub(super) fn is_hangup_ignored() -> Option<bool> {
 
 pub(super) fn host_name() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
+}
+
+pub(super) fn local_socket(name: &str) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(name)
 }
 
 const SINGLE_SYNCS_MAX: usize = 256;

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access, fsync};
@@ -81,4 +82,9 @@ pub(super) const fn is_hangup_ignored() -> Option<bool> {
 
 pub(super) const fn host_name() -> Option<String> {
     None
+}
+
+pub(super) fn local_socket(name: &str) -> io::Result<SocketAddr> {
+    // `TMPDIR` differs between users.
+    SocketAddr::from_pathname(Path::new("/tmp").join(name))
 }

@@ -88,7 +88,7 @@ impl MemberTls {
 }
 
 fn transport() -> TransportConfig {
-    let mut transport = TransportConfig::default();
+    let mut transport = cmtp_base::quic_transport();
     transport.max_idle_timeout(IDLE_TIMEOUT.try_into().ok()).initial_rtt(ROUND_TRIP);
     transport.max_concurrent_uni_streams(0_u32.into()).datagram_receive_buffer_size(None);
     transport
