@@ -19,6 +19,7 @@ import caller
 import claim_cases
 import contracts
 import duplex
+import door_cases
 import duplex_cases
 import ed25519
 import exchange
@@ -35,6 +36,7 @@ import verdict as shown_verdict
 import tokens
 from bus import *
 from claim_cases import run_claim
+from door_cases import run_door
 from duplex_cases import run_input
 from fleet import run_fleet_certificate, run_fleet_erased, run_fleet_follows, run_fleet_roster
 from identity import *
@@ -2999,7 +3001,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
          lambda: stamp_cases.make(File), lambda: fleet.make(File), lambda: claim_cases.make(File), lambda: inline_cases.make(File),
-         lambda: mcp_cases.make(File)]
+         lambda: mcp_cases.make(File), lambda: door_cases.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

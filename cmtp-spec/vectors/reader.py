@@ -992,16 +992,26 @@ def _standing(message: Message, computed: bytes, keys: KeyList | None, policy: P
     return "logged"
 
 
+def door_of(layers: list[Layer]) -> str | None:
+    """DOR-9, DOR-22: who may name a user in layer 0, `node` or `door`. None if nobody may."""
+    steps = [layer.step for layer in layers]
+    if steps[1:2] != [STEP["admit"]] or steps[2:3] == [STEP["forward"]] or layers[1].get("connection-kind") != b"\2":
+        return None
+    if layers[1].get("door-in-node") == b"true":
+        return "node"
+    return "door" if layers[0].is_signed else None
+
+
 def grades(message: Message, verdict: Verdict) -> list[str]:
-    is_door = any(layer.get("connection-kind") == b"\2" for layer in message.layers[1:2])
+    door = door_of(message.layers)
 
     def grade(number: int, layer: Layer) -> str:
+        if number == 0 and door == "node" and (layer.is_signed or verdict.verdict == "authentic"):
+            return "recorded by node"
         if layer.is_signed and number == 0:
             if any(layer.redacted for layer in message.layers[1:2]):
                 return "signed, role withheld"
-            if is_door and message.layers[1].get("door-in-node") == b"true":
-                return "recorded by node"
-            return "signed by door" if is_door else "signed by caller"
+            return "signed by door" if door else "signed by caller"
         if layer.is_signed:
             return "signed by forwarder" if layer.step == STEP["forward"] else "signed by service"
         if verdict.verdict != "authentic":
