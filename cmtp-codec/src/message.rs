@@ -42,7 +42,7 @@ impl Message {
         self.links.first().and_then(Link::layer)
     }
 
-    /// Returns whether the admit layer is withheld. The origin's signer may then be a door, or the
+    /// Returns whether the admit layer is withheld. The origin's actor may then be a door, or the
     /// node's own listener.
     pub fn withholds_admission(&self) -> bool {
         self.links.get(1).is_some_and(|admit| admit.layer().is_none())
@@ -115,10 +115,12 @@ impl Replay {
     pub fn grade_label(&self, number: usize) -> &'static str {
         let is_forward = || self.message.links[number].step() == Step::FORWARD;
         let is_peers = || self.forwarding().is_some_and(|it| it.vouched.contains(&number));
-        let is_door = || self.message.links.get(1).is_some_and(Door::is_admitted_by);
+        let is_door = || number == 0 && Door::is_sender(&self.message.links);
         match self.grade(number) {
             Grade::SignedByCaller if self.message.withholds_admission() => "signed, role withheld",
-            Grade::SignedByCaller if is_door() && Door::is_in_node(&self.message.links[1]) => {
+            Grade::SignedByCaller | Grade::VouchedByNode
+                if is_door() && Door::is_in_node(&self.message.links) =>
+            {
                 "recorded by node"
             }
             Grade::SignedByCaller if is_door() => "signed by door",
@@ -128,9 +130,9 @@ impl Replay {
         }
     }
 
-    /// Returns the shared door that signed the request on behalf of a user, if one did.
+    /// Returns the shared door or the HTTPS listener that sent the request for a user, if one did.
     pub fn door(&self) -> Option<Door> {
-        Door::of(&self.message.links).filter(|_| self.grade(0) == Grade::SignedByCaller)
+        Door::of(&self.message.links)
     }
 }
 

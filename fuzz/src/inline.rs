@@ -11,7 +11,7 @@ use cmtp_codec::{
     Assembler, Body, Digest, Frame, FrameReader, KeyList, Link, Message, Part, ProcessVerdict,
     PublicKey, Salt, Seal, Source, Unverified, Verdict, Verified,
 };
-use cmtp_spec::{Step, limits};
+use cmtp_spec::limits;
 
 use crate::answer::change_of;
 use crate::chain::Change;
@@ -165,7 +165,7 @@ fn check_resealed(sealed: Message, body: Bytes, change: Change) {
     let pin = Pin::Node(NODE.root);
     let call = ExpectedCall { pin, salt: origin.public_salt, body, body_max: limits::BODY_MAX };
     let is_recorded = sealed.links[0].is_signed()
-        && sealed.links.get(1).is_some_and(|it| it.step() == Step::ADMIT && Door::is_in_node(it))
+        && Door::is_in_node(&sealed.links[..sealed.links.len().min(2)])
         && sealed.interims.iter().all(|it| it.0 > 1);
     let response = encode(&sealed);
     let replay = Unverified::new(sealed).verify(Some(&NODE.root)).expect("the node sealed it");

@@ -354,11 +354,10 @@ fn evaluate_user(
         )))
     };
     let kind = |is_door| if is_door { "admitted as a door" } else { "not admitted as a door" };
-    let door = Door::of(links);
-    if door.is_some() != is_door {
+    if Door::is_admitted(links) != is_door {
         return finding(ADMIT, kind(!is_door), kind(is_door).to_owned());
     }
-    let Some((door, dispatch)) = door.zip(links.get(DISPATCH as usize)) else {
+    let Some(dispatch) = links.get(DISPATCH as usize).filter(|_| is_door) else {
         return Evaluation::Decision(None);
     };
     let (Some(origin), Some(layer)) = (links.first().and_then(Link::layer), dispatch.layer())
@@ -369,6 +368,10 @@ fn evaluate_user(
     if layer.refuses() && ids.is_none() {
         return Evaluation::Decision(None);
     }
+    // [DOR-4]
+    let Some(door) = Door::of(links) else {
+        return finding(DISPATCH, "dispatched", "the door has not signed the request".to_owned());
+    };
     let Some(user) = door.user.and_then(|user| User::new(user).ok()) else {
         return match origin.withholds_field() {
             true => Evaluation::Incomplete,
@@ -453,7 +456,7 @@ const DISPATCH: u32 = 2;
 mod tests {
     use cmtp_codec::http::DoorUser;
     use cmtp_codec::{Field, PolicyFiles, PublicKey, Salt};
-    use cmtp_spec::ConnectionKind;
+    use cmtp_spec::{ConnectionKind, LayerFlags};
 
     use super::*;
 
@@ -480,8 +483,8 @@ mod tests {
             (door, true, None, 0, Some("a#0"), Some(DISPATCH)),
         ] {
             let user = user.map(|name| DoorUser::of("c", name).field().unwrap());
-            let origin =
-                user.into_iter().fold(layer(Step::ORIGIN), |it, user| it.with_private(salt, user));
+            let origin = Layer { flags: LayerFlags::SIGNED, ..layer(Step::ORIGIN) };
+            let origin = user.into_iter().fold(origin, |it, user| it.with_private(salt, user));
             let admit =
                 layer(Step::ADMIT).with_public(Field::octet(FieldIndex::CONNECTION_KIND, kind.0));
             let ids = ids.map(|ids| Field::new(binding::USER_POLICIES, ids).unwrap());
@@ -494,6 +497,19 @@ mod tests {
                 unreachable!("nothing is withheld");
             };
             assert_eq!(found.map(|(layer, _)| layer), finding, "{links:?}");
+        }
+
+        // [DOR-4] [DOR-21] Only the listener's read may be dispatched without a signature.
+        for (in_node, is_sound) in [("true", true), ("false", false)] {
+            let user = DoorUser::of("c", "ada").field().unwrap();
+            let admit = layer(Step::ADMIT)
+                .with_public(Field::octet(FieldIndex::CONNECTION_KIND, door.0))
+                .with_public(Field::new(binding::DOOR_IN_NODE, in_node).unwrap());
+            let ids = Field::new(binding::USER_POLICIES, "a#0").unwrap();
+            let origin = layer(Step::ORIGIN).with_private(salt, user);
+            let links = [origin, admit, layer(Step::DISPATCH).with_public(ids)].map(Link::Layer);
+            let found = evaluate_user(&links, &target, &Readings::default(), true, &decider);
+            assert_eq!(matches!(found, Evaluation::Decision(None)), is_sound, "{in_node}");
         }
     }
 }

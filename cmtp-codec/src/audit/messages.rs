@@ -73,13 +73,16 @@ enum OtherSigner {
 }
 
 impl OtherSigner {
-    /// Returns the signer that a message's second layer names, unless it is the caller.
-    fn of(admit: &Link) -> Option<Self> {
+    /// Returns who attests the origin of the message that begins with `links`, unless it has the
+    /// grade of a caller's origin.
+    fn of(links: &[Link], is_trusted: bool) -> Option<Self> {
+        let [origin, admit, ..] = links else { return None };
         if admit.layer().is_none() {
-            return Some(Self::Erased);
+            return origin.is_signed().then_some(Self::Erased);
         }
-        Door::is_admitted_by(admit)
-            .then(|| if Door::is_in_node(admit) { Self::Node } else { Self::Door })
+        // [DOR-22] Only the seal attests an unsigned origin.
+        let is_attested = Door::is_sender(links) && (origin.is_signed() || is_trusted);
+        is_attested.then(|| if Door::is_in_node(links) { Self::Node } else { Self::Door })
     }
 }
 
@@ -306,6 +309,10 @@ impl MessageCheck {
         let unpaired = changes::check_named(index, logged.record, &links, logged.changes);
         let is_served = before == 0 && is_served(entry.opcode, links.iter().map(Link::step));
         let foreign_key = is_served.then(|| context.peer_keys.check(index, &links)).flatten();
+        if before == 0 {
+            self.signer = OtherSigner::of(&links, context.is_trusted);
+        }
+        let is_from_door = matches!(self.signer, Some(OtherSigner::Door | OtherSigner::Node));
         let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (offset, link) in links.into_iter().enumerate() {
             let number = self.verifier.layers();
@@ -323,15 +330,9 @@ impl MessageCheck {
             self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
             if link.step() == Step::FORWARD && link.is_signed() {
                 self.is_signed_by_forwarder = true;
-            } else {
+            } else if number > 0 || !is_from_door {
+                // [DOR-9] A door's origin has a count of its own.
                 self.grades.count(grade);
-            }
-            // [DOR-9] A door's origin does not count as signed by the caller.
-            if number == 1 && self.grades.caller > 0 {
-                self.signer = OtherSigner::of(&link);
-                if matches!(self.signer, Some(OtherSigner::Door | OtherSigner::Node)) {
-                    self.grades.caller = 0;
-                }
             }
             // [AUD-5] The cores of a record MUST match its layers.
             let is_same = |cores: &Vec<Link>| {

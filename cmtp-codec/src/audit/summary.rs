@@ -35,7 +35,7 @@ pub struct Summary {
     pub grades: Grades,
     /// Origins that a shared door signed. They are not in `grades`.
     pub signed_by_door: u64,
-    /// Origins that the node's HTTPS listener signed. They are not in `grades`.
+    /// Origins that the node's HTTPS listener wrote. They are not in `grades`.
     pub recorded_by_node: u64,
     /// Signed origins of redacted messages, which no longer say whether a caller, a door or the node
     /// signed. `grades` counts them as the caller's.

@@ -102,7 +102,7 @@ impl Claim {
             let message = message.untrusted();
             terms.extend(terms_of(message).map_err(fault)?);
             // [CLM-8] A door's user has no key.
-            let caller = message.origin().filter(|_| Door::of(&message.links).is_none());
+            let caller = message.origin().filter(|_| !Door::is_admitted(&message.links));
             let signer = caller.map(|it| it.actor).filter(|it| !checked.signers.contains(it));
             checked.signers.extend(signer);
             let paths = readings_of(message);

@@ -80,7 +80,7 @@ impl Attribution {
     pub fn of(links: &[Link]) -> Option<Self> {
         let [origin, admit, rest @ ..] = links else { return None };
         // [DOR-35] A reader MUST ignore both fields in any other message.
-        let admit = admit.layer().filter(|it| it.step == Step::ADMIT && Door::is_in_node(admit))?;
+        let admit = admit.layer().filter(|_| Door::is_in_node(links))?;
         let user = DoorUser::read(origin.layer()?).ok()??;
         let auth = user.attributes.get(binding::AUTH_ATTRIBUTE).map(String::as_str);
         if !Self::is_unchecked(&user.id, auth) {

@@ -10,6 +10,7 @@ use crate::field::Field;
 use crate::http::attribution::Attribution;
 use crate::key::PublicKey;
 use crate::layer::Layer;
+use crate::mesh::FORWARDED_LAYERS;
 
 /// The user on whose behalf a shared door calls. It is the door's word: the user signs nothing.
 ///
@@ -208,14 +209,13 @@ pub struct Door {
 }
 
 impl Door {
-    /// Returns the door of the message that begins with `links`, if the node admitted one.
+    /// Returns the door of the message that begins with `links`, if a reader may name its user.
     pub fn of(links: &[Link]) -> Option<Self> {
-        let [origin, admit, ..] = links else { return None };
-        // [DOR-9] Without the kind `door`, a reader MUST NOT attribute a request to a user.
-        Self::is_admitted_by(admit).then(|| Self {
+        let origin = links.first().filter(|_| Self::is_sender(links))?;
+        Some(Self {
             key: origin.actor(),
             user: origin.layer().and_then(|origin| DoorUser::read(origin).ok()?),
-            is_in_node: Self::is_in_node(admit),
+            is_in_node: Self::is_in_node(links),
             attribution: Attribution::of(links),
         })
     }
@@ -228,14 +228,24 @@ impl Door {
         }
     }
 
-    /// [DOR-22] Returns whether an admit layer is that of the node's own HTTPS listener.
-    pub fn is_in_node(admit: &Link) -> bool {
-        admit.layer().and_then(|admit| admit.literal(binding::DOOR_IN_NODE)) == Some("true")
+    /// [DOR-21] Returns whether the node's own HTTPS listener wrote the origin of the message that
+    /// begins with `links`.
+    pub fn is_in_node(links: &[Link]) -> bool {
+        own_admit(links).is_some_and(has_in_node_field)
     }
 
-    pub(crate) fn is_admitted_by(admit: &Link) -> bool {
-        let kind = admit.layer().and_then(|admit| admit.octet(FieldIndex::CONNECTION_KIND));
-        admit.step() == Step::ADMIT && kind == Some(ConnectionKind::DOOR.0)
+    /// [DOR-3] Returns whether the node admitted the caller as a door. It may still have rejected
+    /// an unsigned origin.
+    pub fn is_admitted(links: &[Link]) -> bool {
+        let kind = own_admit(links).and_then(|admit| admit.octet(FieldIndex::CONNECTION_KIND));
+        kind == Some(ConnectionKind::DOOR.0)
+    }
+
+    /// Returns whether [`Self::of`] finds a door, without parsing the user.
+    pub(crate) fn is_sender(links: &[Link]) -> bool {
+        // [DOR-9] [DOR-22] A reader MUST NOT attribute a request to a user without the kind `door`,
+        // nor an unsigned one without `door-in-node`.
+        Self::is_admitted(links) && (links[0].is_signed() || Self::is_in_node(links))
     }
 }
 
@@ -265,6 +275,18 @@ impl std::fmt::Display for Door {
             None => f.write_str("this file does not name the user"),
         }
     }
+}
+
+/// Returns the admit layer, unless it is withheld or may be a peer's.
+fn own_admit(links: &[Link]) -> Option<&Layer> {
+    // [DOR-9] A peer writes the first three layers of a served message.
+    let is_forwarded = links.get(FORWARDED_LAYERS - 1).is_some_and(|it| it.step() == Step::FORWARD);
+    links.get(1)?.layer().filter(|admit| admit.step == Step::ADMIT && !is_forwarded)
+}
+
+/// Returns whether an admit layer has `door-in-node`, whoever wrote it.
+pub(crate) fn has_in_node_field(admit: &Layer) -> bool {
+    admit.literal(binding::DOOR_IN_NODE) == Some("true")
 }
 
 fn is_source(source: &str) -> bool {

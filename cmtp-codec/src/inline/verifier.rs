@@ -13,7 +13,7 @@ use crate::error::DecodeErrorKind;
 use crate::fleet::{Certificate, Pin};
 use crate::frame::{Frame, FrameReader};
 use crate::hash::{Digest, Salt};
-use crate::http::Door;
+use crate::http::has_in_node_field;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::layer::Layer;
@@ -216,9 +216,8 @@ impl InlineVerifier {
         match (number, &mut link) {
             (0, Link::Layer(origin)) => self.complete_origin(origin)?,
             // [INL-6] A caller over QUIC can choose any salt.
-            (1, admit) if admit.step() != Step::ADMIT || !Door::is_in_node(admit) => {
-                return Err(BadProof::NotInNode);
-            }
+            (1, Link::Layer(admit)) if admit.step == Step::ADMIT && has_in_node_field(admit) => {}
+            (1, _) => return Err(BadProof::NotInNode),
             (_, link) if link.step() == Step::INPUT => return Err(BadProof::Process),
             _ => {}
         }

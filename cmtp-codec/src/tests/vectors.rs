@@ -108,6 +108,7 @@ files! {
     claims: "claim";
     inline_proofs: "inline";
     mcp_routes: "mcp";
+    door: "door";
 }
 
 #[test]
@@ -405,6 +406,7 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "api-secret" => api::secret,
         "grpc-status" => api::grpc_status,
         "door-user" => api::door_user,
+        "door" => api::door,
         "forwarded-target" => mesh::target,
         "link-sign" => mesh::link_sign,
         "link" => mesh::link,

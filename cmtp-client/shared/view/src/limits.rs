@@ -30,16 +30,15 @@ pub(crate) fn of(replay: &Replay, checked: Option<&Exchange>) -> Vec<String> {
         );
     }
     let grades = || (0..replay.message.links.len()).map(|number| replay.grade(number));
-    if grades().next() != Some(Grade::SignedByCaller) {
-        open.push(
-            "That the caller sent this request: it is unsigned, so only the node attests it.",
-        );
-    }
     if let Some(door) = replay.door() {
         open.push(match door.is_in_node {
             true => "That the user sent this request: the user signed nothing, so only the node attests it.",
             false => "That the user sent this request: the user signed nothing, so only the door attests it.",
         });
+    } else if replay.grade(0) != Grade::SignedByCaller {
+        open.push(
+            "That the caller sent this request: it is unsigned, so only the node attests it.",
+        );
     }
     let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
     let is_by_service = |(link, grade): (&Link, Grade)| {

@@ -221,7 +221,7 @@ impl Start {
         let [origin, admit, ..] = links else { return None };
         let origin = origin
             .layer()
-            .filter(|_| Door::is_in_node(admit) && !admit.layer().is_some_and(Layer::refuses))?;
+            .filter(|_| Door::is_in_node(links) && !admit.layer().is_some_and(Layer::refuses))?;
         let User { id } = serde_json::from_str(origin.literal(binding::DOOR_USER)?).ok()?;
         let method =
             origin.literal(binding::HTTP_METHOD).unwrap_or(if is_write { "POST" } else { "GET" });
@@ -278,7 +278,7 @@ impl Start {
             is_plain,
             sent: request
                 .links
-                .get(usize::from(!is_in_node(request)))
+                .get(usize::from(!Door::is_in_node(&request.links)))
                 .map_or(request.time, Link::time),
         })
     }
@@ -290,7 +290,7 @@ impl Sender {
             return Some(Self::attributed(attribution));
         }
         Some(match request.user() {
-            Some(user) if is_in_node(request) => Self::OfListener(user),
+            Some(user) if Door::is_in_node(&request.links) => Self::OfListener(user),
             Some(user) => Self::Other(user),
             None => Self::Key(request.caller()?.to_string()),
         })
@@ -391,10 +391,6 @@ fn shortened(text: &str) -> String {
         return text.to_owned();
     }
     format!("{}…", &text[..text.floor_char_boundary(PATH_MAX)])
-}
-
-fn is_in_node(request: &Request) -> bool {
-    request.links.get(1).is_some_and(Door::is_in_node)
 }
 
 /// Bytes of a path and its query that a row has at most.

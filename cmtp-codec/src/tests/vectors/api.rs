@@ -3,11 +3,12 @@
 use cmtp_spec::{CloseCode, Status, Step, binding};
 use serde_json::{Value, json};
 
-use super::{Case, Outcome, Stop};
+use super::messages::verdict;
+use super::{Case, Outcome, Stop, to_array};
 use crate::fqmn::Fqmn;
 use crate::http::grpc::Code;
 use crate::http::{ApiPath, DoorUser, Headers, PathError, header_name, is_reserved, is_secret};
-use crate::{Field, Layer, PublicKey, Salt};
+use crate::{Field, Layer, PublicKey, Salt, Unverified};
 
 pub(super) fn path(case: &Case) -> Outcome {
     let api = case.text("api").parse().unwrap();
@@ -55,6 +56,16 @@ pub(super) fn door_user(case: &Case) -> Outcome {
     let origin = Layer::new(Step::ORIGIN, PublicKey([7; 32]), 0, Salt([0; 16]));
     let user = DoorUser::read(&origin.with_private(Salt([0; 16]), field));
     Ok(json!({ "id": user.ok().flatten().map(|user| user.id) }))
+}
+
+pub(super) fn door(case: &Case) -> Outcome {
+    // [DOR-9] [DOR-22] [DOR-30]
+    let pin = case.value("pin");
+    let pin = (!pin.is_null()).then(|| PublicKey(to_array(pin)));
+    let verified = Unverified::from_stored(case.bytes("input")).unwrap().verify(pin.as_ref());
+    let replay = verified.as_ref().unwrap();
+    let user = replay.door().and_then(|door| door.user).map(|user| user.id);
+    Ok(json!({ "verdict": verdict(&verified), "grade": replay.grade_label(0), "user": user }))
 }
 
 impl From<PathError> for Stop {

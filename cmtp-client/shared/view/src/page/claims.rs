@@ -121,7 +121,9 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
         match replay.grade(number) {
             // [DOR-30] The key may be that of the node's own listener.
             Grade::SignedByCaller if replay.message.withholds_admission() => {}
-            Grade::SignedByCaller if replay.door().is_some_and(|door| door.is_in_node) => {
+            Grade::SignedByCaller | Grade::VouchedByNode
+                if number == 0 && replay.door().is_some_and(|door| door.is_in_node) =>
+            {
                 proved.push(html! { "The node recorded exactly this request." });
             }
             Grade::SignedByCaller if replay.door().is_some() => {

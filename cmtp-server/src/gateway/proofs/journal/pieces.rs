@@ -195,7 +195,7 @@ impl Pieces {
         // [DOR-24] After a restore, another caller may have sent the same id.
         // A `forbid` for every principal denies the listener too, which then is not admitted as a door.
         let user = DoorUser::read(origin).ok().flatten();
-        if !links.get(1).is_some_and(Door::is_in_node) || user.is_none_or(|it| it.id != id) {
+        if !Door::is_in_node(links) || user.is_none_or(|it| it.id != id) {
             return Err(Missing::Lost);
         }
         let api = ApiName::in_origin(origin);
