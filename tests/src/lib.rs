@@ -26,6 +26,7 @@ pub mod network;
 pub mod nkey;
 pub mod notes;
 pub mod random;
+pub mod readers;
 pub mod session;
 pub mod shared_door;
 mod size;

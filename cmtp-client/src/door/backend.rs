@@ -89,7 +89,7 @@ impl Backend {
         token.transpose().map_err(|error| Problem::unavailable(error.to_string()))
     }
 
-    /// Signs a request whose body has `bytes`, and returns it with the identity that has signed it.
+    /// Builds the origin of a request whose body has `bytes`, and returns it with its actor's identity.
     pub(super) async fn prepare(
         &self,
         request: Request,

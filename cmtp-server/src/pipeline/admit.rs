@@ -229,9 +229,10 @@ impl Admission {
         self.outcome.as_ref().map_or_else(|_| self.token_accepted && is_enrolled(), |it| it.is_door)
     }
 
-    /// Returns the user that a door names, or else the account with which the caller logged in.
+    /// Returns the user that a door has signed for, or else the account with which the caller logged in.
     pub(crate) fn user(&self, origin: &Layer) -> Option<String> {
-        if self.was_door || self.outcome.as_ref().is_ok_and(|it| it.is_door) {
+        let is_door = self.was_door || self.outcome.as_ref().is_ok_and(|it| it.is_door);
+        if is_door && origin.has(LayerFlags::SIGNED) {
             return Some(DoorUser::read(origin).ok()??.id);
         }
         self.login_user().map(str::to_owned)

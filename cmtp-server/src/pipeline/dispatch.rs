@@ -72,7 +72,8 @@ impl<'a> Exchange<'a, '_> {
         }
         live.routes.check_misrouted(route, target, origin, |other| targets.permits(other))?;
         let named = derived.and_then(|it| it.user.as_ref());
-        let user = read_user(admitted, &targets.resolved, route.service.role, origin, named)?;
+        let role = route.service.role;
+        let user = read_user(self.credentials, admitted, &targets.resolved, role, origin, named)?;
         let decide = |user| match derived.and_then(|it| it.decision.clone()) {
             Some(decision) => decision,
             None => admitted.policy_caller.policies.decide_user(user, target),

@@ -8,6 +8,7 @@ use cmtp_policy::User;
 use cmtp_spec::LayerFlags;
 
 use crate::pipeline::admitted::Admitted;
+use crate::pipeline::credentials::Credentials;
 use crate::refusal::Refusal;
 use crate::service::plan::Role;
 
@@ -15,6 +16,7 @@ use crate::service::plan::Role;
 ///
 /// `known` is the user in `origin`, if it has been read and is valid.
 pub(super) fn read_user(
+    credentials: &Credentials,
     admitted: &Admitted,
     resolved: &[Fqmn],
     role: Role,
@@ -36,16 +38,17 @@ pub(super) fn read_user(
     if role != Role::Api {
         return forbidden("a door may call only an API route, and this target has another route");
     }
-    if let Some(user) = known.filter(|_| origin.has(LayerFlags::SIGNED)) {
+    // [DOR-21] Only the node's own listener may leave a read unsigned.
+    if !origin.has(LayerFlags::SIGNED) && !credentials.is_in_node {
+        return Err(Refusal::bad_request("a door must sign its requests"));
+    }
+    if let Some(user) = known {
         return Ok(Some(Arc::clone(user)));
     }
     let user = DoorUser::read(origin).map_err(|error| Refusal::bad_request(error.to_string()))?;
     let Some(user) = user else {
         return forbidden("a door must name its user in the field door-user");
     };
-    if !origin.has(LayerFlags::SIGNED) {
-        return Err(Refusal::bad_request("a door must sign its requests"));
-    }
     let invalid = |error| Refusal::bad_request(format!("door-user: {error}"));
     Ok(Some(Arc::new(User::new(user).map_err(invalid)?)))
 }

@@ -147,7 +147,7 @@ impl Session {
         if verdict.is_write() && !pipeline.traffic.has_time_after_upload() {
             return Err(Unsealed::Rejected(stopping()));
         }
-        // [DOR-23] The body is already signed, so it can't be left out of an entry.
+        // [DOR-23] The body is already hashed, so it can't be left out of an entry.
         if origin.data().map_or(0, Bytes::len) as u64 > SMALL_BODY_MAX
             && let Verdict::Request { admission, screened } = &verdict
             && let Some(refusal) = admission

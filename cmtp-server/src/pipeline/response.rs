@@ -144,7 +144,7 @@ impl<'a> ResponseBuilder<'a> {
         Ok(is_queued)
     }
 
-    /// Adds an origin that the node itself has signed. `chain` holds only that layer.
+    /// Adds an origin that the node itself has made. `chain` holds only that layer.
     pub(super) fn begin_own(&mut self, chain: &Chain) {
         debug_assert_eq!(Chain::default().push_layer(self.origin), Ok(chain.head()));
         self.message.begin_own(self.origin, chain);

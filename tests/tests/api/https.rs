@@ -23,6 +23,7 @@ mod segment_groups;
 mod start;
 mod telemetry;
 mod transports;
+mod unsigned;
 mod verdicts;
 mod withheld;
 

@@ -80,7 +80,7 @@ pub struct LocalHead<'a> {
     pub length: Option<u64>,
 }
 
-/// A request that was signed in this process.
+/// A request that was made in this process.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LocalRequest {
@@ -182,7 +182,7 @@ struct PartReader {
     frames: Option<FrameWriter>,
 }
 
-/// Signs a request whose body has `bytes`.
+/// Builds the origin of a request whose body has `bytes`.
 pub(in crate::door) async fn prepare(
     node: &dyn LocalNode,
     request: Request,

@@ -175,7 +175,7 @@ impl ApiProxy {
         mcp::forward(head, mcp::Audience::of(&call.head), call.body.whole.clone(), send).await
     }
 
-    /// Signs and sends a request, and returns the response once its proof is stored.
+    /// Sends a request, and returns the response once its proof is stored.
     async fn send(
         self: &Arc<Self>,
         route: &Route,
@@ -225,6 +225,10 @@ impl ApiProxy {
         }
         if let Some(inline) = inline {
             request = request.inline_token(inline.token.0);
+        }
+        // [DOR-21] The node's own listener signs a read only for an inline proof or a duplex call.
+        if self.context.backend.remote().is_none() && inline.is_none() && input.is_none() {
+            request = request.unsigned();
         }
         let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
         if let Some(input) = input {

@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::mesh::link_payload;
 use cmtp_codec::{
     Assembler, Auth, Chain, Digest, Field, Frame, KeyList, Layer, Link, ListedKey, Message, Part,
     ProcessVerdict, PublicKey, SigningKey, Source, Unverified,
 };
 use cmtp_spec::{
-    CloseCode, EntryFlags, FieldIndex, KeyUse, SettingId, Status, Step, binding, limits, uses,
+    CloseCode, ConnectionKind, EntryFlags, FieldIndex, KeyUse, SettingId, Status, Step, binding,
+    limits, uses,
 };
 use cmtp_tests::clock::Clock;
 use cmtp_tests::mesh::{Counter, FORWARDABLE, PERMIT_ALL, forwarded, write_peer};
+use cmtp_tests::readers::assert_readers_name;
 use cmtp_tests::wire::{self, Answer, Ending, Wire, client_config, now, salt};
 use cmtp_tests::{Node, Verdict, until};
 use quinn::{ConnectionError, ReadError, ReadToEndError, SendStream, TransportConfig};
@@ -148,6 +151,39 @@ async fn only_the_audience_forwards_an_origin_and_only_with_a_current_key() {
     }
     assert_eq!(service.count(BODY), 1);
     audit(bank);
+}
+
+#[tokio::test]
+async fn peer_cannot_pass_for_the_listener() {
+    // [DOR-9] [DOR-22] [MSH-9]
+    let service = Counter::start();
+    let mut bank = Node::start(&service.routes("peers = true"));
+    let shop = MockForwarder::new();
+    let link = shop.join(&bank, "shop", "").await;
+    let in_node = Field::new(binding::DOOR_IN_NODE, "true").unwrap();
+    for user in [DoorUser::of("api_key", "ada"), Attribution::unchecked_user()] {
+        let mut layers = shop.unsigned(&bank, &forwarded(&bank.did, "0xS:pay"));
+        layers[0] = layers[0].clone().with_private(salt(), user.field().unwrap());
+        layers[1].public.push(Field::octet(FieldIndex::CONNECTION_KIND, ConnectionKind::DOOR.0));
+        layers.iter_mut().for_each(|layer| layer.public.push(in_node.clone()));
+
+        let mut unsigned = layers.clone();
+        let mut chain = Chain::default();
+        chain.append(&unsigned[0]).unwrap();
+        chain.append(&unsigned[1]).unwrap();
+        chain.append_signed(&mut unsigned[2], &shop.layer).unwrap();
+        assert!(matches!(link.send(&unsigned).await, Ending::Reset(_)));
+
+        // The server seals the peer's admit layer along with its own rejection.
+        let answer = link.send(&shop.sign(layers)).await.answer();
+        assert_eq!(answer.status(), Status::FORBIDDEN);
+        assert_readers_name(&bank, &answer.replay, None);
+    }
+    assert!(service.counts().is_empty());
+    bank.kill();
+    let verdict = Verdict::of(bank.data(), &bank.did, "");
+    verdict.assert_sound();
+    assert_eq!(verdict.count("signed-by-caller"), verdict.count("signed-by-forwarder"));
 }
 
 #[tokio::test]
