@@ -49,7 +49,6 @@ pub struct NodeKeys {
     secrets: Secrets,
     text: SecretText,
     is_member: bool,
-    takes_duplex: bool,
 }
 
 /// The content of the online keys file, which is redacted in debug output.
@@ -144,20 +143,9 @@ impl NodeKeys {
         self.is_member
     }
 
-    /// Returns whether the node takes duplex calls: it is new, or its operator has upgraded it.
-    pub const fn takes_duplex(&self) -> bool {
-        self.takes_duplex
-    }
-
-    /// [DUP-22] Returns the same keys for a node that takes duplex calls, without storing them.
-    pub(crate) fn with_duplex(&self) -> Result<Self, NodeKeysError> {
-        let keys = Self::new(OnlineKeys { takes_duplex: true, ..self.online()? })?;
-        keys.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
-    }
-
-    /// Returns whether these keys replace `older`: by their list, or else by an upgrade.
+    /// Returns whether these keys have a later list than `older`.
     pub(crate) fn replaces(&self, older: &Self) -> bool {
-        (self.list.number, self.takes_duplex) > (older.list.number, older.takes_duplex)
+        self.list.number > older.list.number
     }
 
     /// Stores the keys in the data directory `data`, for a cluster member or a single node.
@@ -187,7 +175,7 @@ impl NodeKeys {
     /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
     fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
         let text = SecretText(online.to_text());
-        let OnlineKeys { seeds, secret, stored, list, is_member, takes_duplex } = online;
+        let OnlineKeys { seeds, secret, stored, list, is_member } = online;
         let Ok(list) = list.verify() else { return Ok(None) };
         let keys = Self {
             tls: SigningKey::from_seed(&seeds.tls)?,
@@ -198,7 +186,6 @@ impl NodeKeys {
             list,
             text,
             is_member,
-            takes_duplex,
         };
         let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
         let is_complete = USES.into_iter().all(is_listed);
@@ -213,14 +200,8 @@ impl NodeKeys {
         let seeds =
             online::Seeds { tls: *seed, token: *seed, layer: *seed, log: root.derived(LOG_KEY) };
         let list = KeyList::sign(root.key(), 1, online::legacy_keys(&root)?);
-        let online = OnlineKeys {
-            seeds,
-            secret: *seed,
-            stored: Vec::new(),
-            list,
-            is_member: false,
-            takes_duplex: true,
-        };
+        let online =
+            OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list, is_member: false };
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 

@@ -362,7 +362,7 @@ impl Route {
             about: route.about.clone(),
             new_keys: NewKeys::All,
             accepts_peers: route.accepts_peers(),
-            gateway: describe(route, config, keys).map(Arc::new),
+            gateway: describe(route, config).map(Arc::new),
             duplex: DuplexKind::of(route),
         }
     }
@@ -431,7 +431,7 @@ fn api_withheld(route: &RouteConfig) -> Option<(ApiName, WithheldPaths)> {
 }
 
 /// [SES-22] Returns the settings that an HTTP gateway needs, if the service is outside the node.
-fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<RouteDescription> {
+fn describe(route: &RouteConfig, config: &Config) -> Option<RouteDescription> {
     let http = match route.service() {
         Destination::Nats(_) | Destination::PlainNats(_) => None,
         Destination::Http(http) => Some(http),
@@ -439,7 +439,7 @@ fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Rou
     };
     let api = api_of(route).map(|api| {
         let is_signed = http.is_some_and(|it| route.signs || it.secret.is_some());
-        let duplex = api.takes_duplex() && keys.takes_duplex();
+        let duplex = api.takes_duplex();
         ApiDescription {
             name: api.name.as_str().to_owned(),
             reads: api.reads.clone(),
@@ -463,7 +463,6 @@ fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Rou
             uploads: duplex && !is_signed && http.is_some_and(|it| it.takes_uploads()),
             searches: http.is_some_and(|it| !it.methods.is_empty()),
             store_max: StoreMax::bytes(api.store_max, config.body_max).min(VARINT_MAX),
-            needs_upgrade: api.takes_duplex() && !keys.takes_duplex(),
         }
     });
     Some(RouteDescription {

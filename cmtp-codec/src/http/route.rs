@@ -94,9 +94,6 @@ pub struct ApiDescription {
     /// The bytes of an upload that the journal stores.
     #[serde(default)]
     pub store_max: u64,
-    /// Whether only the node's data directory prevents duplex calls.
-    #[serde(default)]
-    pub needs_upgrade: bool,
     /// Set for an MCP route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpEndpoint>,
@@ -118,11 +115,6 @@ impl ApiDescription {
     pub fn mcp_at(&self, path: &str) -> Option<&McpEndpoint> {
         self.mcp.as_ref().filter(|_| !self.mcp_paths.iter().any(|it| path_is_within(path, it)))
     }
-
-    /// Returns whether the route takes duplex calls, or would after `cmtpd upgrade`.
-    pub const fn knows_duplex(&self) -> bool {
-        self.duplex || self.needs_upgrade
-    }
 }
 
 #[cfg(test)]
@@ -141,7 +133,7 @@ mod tests {
             r#"{"target":"0xSW:shop:**","http":true,"headers":[],"timeout-ms":5,"api":{"name":"shop","#,
             r#""reads":["/find"],"secrets":["x-pin"],"not-secret":["x-key"],"grpc":true,"address":false,"#,
             r#""cancel":true,"cors":false,"signatures":true,"duplex":true,"uploads":true,"searches":false,"#,
-            r#""store-max":7,"needs-upgrade":false,"mcp":"/mcp"},"door":true}"#
+            r#""store-max":7,"mcp":"/mcp"},"door":true}"#
         );
         for text in [plain, api] {
             assert_eq!(serde_json::to_string(&read(text)).unwrap(), text);

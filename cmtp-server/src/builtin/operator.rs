@@ -43,9 +43,6 @@ pub struct NodeStatus {
     /// The settings in force, or `None` from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<ActiveSettings>,
-    /// Whether the node's release has duplex calls, and so reads the keys of an upgraded directory.
-    #[serde(default)]
-    pub supports_duplex: bool,
 }
 
 /// The settings of a running node, against which a command can check its changes.

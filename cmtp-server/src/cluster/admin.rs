@@ -24,7 +24,7 @@ use crate::node::NodeError;
 use crate::node::epoch::SharedSettings;
 use crate::node::replica::Digests;
 use crate::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
-use crate::storage::cluster::{ClusterStatus, DUPLEX_LEVEL, MemberStatus, MembershipError, Peer};
+use crate::storage::cluster::{ClusterStatus, MemberStatus, MembershipError, Peer};
 
 /// A client for the member ports, with the member key in a data directory.
 ///
@@ -120,13 +120,6 @@ impl Admin {
     /// Raises the format level to the highest that all members support, and returns it.
     pub async fn upgrade(&self) -> Result<u32, ClusterError> {
         self.command(LeaderCommand::Upgrade).await
-    }
-
-    /// Raises the format level, and lets the cluster take duplex calls. Returns false if a member's
-    /// release does not support them.
-    pub async fn take_duplex_calls(&self) -> Result<bool, ClusterError> {
-        // An older leader does not know the second command.
-        Ok(self.upgrade().await? >= DUPLEX_LEVEL && self.command(LeaderCommand::TakeDuplex).await?)
     }
 
     /// Compares the cluster's settings with the directories of policies and of peers, if they exist,

@@ -27,7 +27,7 @@ use crate::node::keys::CHECKPOINT_WAIT;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
-use crate::storage::cluster::{DUPLEX_LEVEL, MemberId, NATS_LEVEL, PRUNING_LEVEL, Peer};
+use crate::storage::cluster::{MemberId, NATS_LEVEL, PRUNING_LEVEL, Peer};
 
 /// A control request. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -69,8 +69,6 @@ pub(super) enum LeaderCommand {
     Transfer(Option<MemberId>),
     /// `u32`: the new level.
     Upgrade,
-    /// Raise the level, and take duplex calls. `bool`: whether every member supports them.
-    TakeDuplex,
     /// `SharedSettings`.
     Settings,
     /// `bool`: whether `replaces` was the digest of the current settings.
@@ -192,14 +190,6 @@ impl MemberState {
                 json!(id)
             }
             LeaderCommand::Upgrade => json!(epoch.upgrade().await.map_err(io::Error::other)?),
-            LeaderCommand::TakeDuplex => {
-                // [DUP-22] An older member could not read the keys.
-                let is_supported = epoch.upgrade().await.map_err(io::Error::other)? >= DUPLEX_LEVEL;
-                if is_supported {
-                    node.commit_duplex().await.map_err(io::Error::other)?;
-                }
-                json!(is_supported)
-            }
             LeaderCommand::Settings => json!(self.standby.settings().map_err(io::Error::other)?),
             LeaderCommand::Apply { settings, replaces } => {
                 // [CLU-31] An older member would leave forwarded writes out of its index.

@@ -476,8 +476,8 @@ impl Config {
         self.routes.iter().map_while(api_of).any(|api| Some(api.name.as_str()) == name)
     }
 
-    /// Returns the APIs whose writers may open WebSockets, if the node takes duplex calls.
-    pub fn websocket_apis(&self) -> Vec<ApiName> {
+    /// Returns the APIs whose writers may open WebSockets.
+    pub(crate) fn websocket_apis(&self) -> Vec<ApiName> {
         let apis = self.routes.iter().filter_map(http_api_of);
         apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
     }

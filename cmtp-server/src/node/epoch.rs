@@ -21,7 +21,7 @@ use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::Counters;
 use crate::node::open::{Foundation, close_unfinished};
 use crate::node::recovery::{NodeNotes, RecoveredState};
-use crate::node::reload::{live, log_websocket_apis};
+use crate::node::reload::live;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::routes::Routes;
@@ -323,11 +323,7 @@ impl Node {
         let (_changing, newer) = (self.changing.lock().await, Arc::new(newer));
         let before = self.pipeline.live();
         let follows = before.keys.list().number == replaces && replaces < newer.list().number;
-        // [DUP-22] Keys that were made before an upgrade must not undo it.
-        if !follows
-            || newer.public() != self.did()
-            || newer.takes_duplex() != before.keys.takes_duplex()
-        {
+        if !follows || newer.public() != self.did() {
             return Ok(false);
         }
         let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
@@ -341,29 +337,6 @@ impl Node {
         self.retire(&newer).await?;
         self.enrol_listener(&before.config).await?;
         Ok(true)
-    }
-
-    /// [DUP-22] Commits the same keys with the header for duplex calls. The format level must allow it.
-    pub(crate) async fn commit_duplex(&self) -> Result<(), NodeError> {
-        let _changing = self.changing.lock().await;
-        let before = self.pipeline.live();
-        if before.keys.takes_duplex() {
-            return Ok(());
-        }
-        let newer = Arc::new(before.keys.with_duplex()?);
-        let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
-        // Keys travel only with an entry.
-        let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
-        let notes = vec![note.map_err(RebuildError::from)?];
-        self.pipeline
-            .ledger
-            .journal
-            .rotate(Arc::clone(&newer), notes)
-            .await
-            .map_err(RebuildError::from)?;
-        self.announce(&newer, live);
-        log_websocket_apis(&before.config, &newer);
-        Ok(())
     }
 }
 

@@ -104,7 +104,6 @@ impl Monitor {
             metrics: self.metrics_text(),
             peers: self.peers(),
             settings: Some(self.settings()),
-            supports_duplex: true,
         }
     }
 

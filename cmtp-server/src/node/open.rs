@@ -231,7 +231,7 @@ impl Node {
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
         let backends = Backends { local: Local::open(shared, services), bus };
         let live = live(config, &backends, issuers, &keys)?;
-        log_websocket_apis(config, &keys);
+        log_websocket_apis(config);
         log.keep_marked(keys.list().marks().collect());
         let no_writes_until = followed.map(writes_resume_at);
         let quota = Quota::new(

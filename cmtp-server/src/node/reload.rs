@@ -81,12 +81,6 @@ impl Node {
             return Err(NodeKeysError::OtherRoot { path: self.data.clone() }.into());
         }
         let current = self.pipeline.iam.keys.get();
-        if number == current.list().number && newer.replaces(&current) {
-            let before = self.pipeline.live();
-            self.announce(&newer, live(&before.config, &self.backends, &before.issuers, &newer)?);
-            tracing::info!("the data directory was upgraded");
-            log_websocket_apis(&before.config, &newer);
-        }
         if number <= current.list().number {
             // The last switch may have failed at this step.
             return self.enrol_listener(&self.pipeline.live().config).await.map(|()| false);
@@ -205,10 +199,10 @@ impl Config {
     }
 }
 
-/// Logs the APIs that pass WebSockets, because their policies may be older than that.
-pub(super) fn log_websocket_apis(config: &Config, keys: &NodeKeys) {
+/// Logs the APIs that pass WebSockets, because a policy that permits writes also permits those.
+pub(super) fn log_websocket_apis(config: &Config) {
     let apis: Vec<_> = config.websocket_apis().iter().map(ToString::to_string).collect();
-    if keys.takes_duplex() && !apis.is_empty() {
+    if !apis.is_empty() {
         tracing::info!(
             apis = apis.join(","),
             "callers who may write to these APIs may open WebSockets"

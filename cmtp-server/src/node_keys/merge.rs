@@ -39,8 +39,6 @@ impl NodeKeys {
                 );
             }
         }
-        // [DUP-22] The restored journal, and its policies, are those of the backup.
-        online.takes_duplex = self.takes_duplex();
         // The trees of other marks are lost, so the backup's responses need one that they are in.
         let no_tree = Mark { size: 0, ..succession.log };
         let log = if has_other_mark(&online.list, self.list()) { succession.log } else { no_tree };

@@ -29,8 +29,6 @@ pub(super) struct OnlineKeys {
     /// Whether the file belongs to a cluster member. It then has a header that older releases
     /// reject, because they would append to the journal on their own.
     pub(super) is_member: bool,
-    /// [DUP-22] Whether the node takes duplex calls. That too has a header that older releases reject.
-    pub(super) takes_duplex: bool,
 }
 
 /// The seeds of the current keys.
@@ -93,14 +91,7 @@ impl OnlineKeys {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
         let list = KeyList::sign(root.key(), FIRST, keys);
-        Ok(Self {
-            seeds,
-            secret: random()?,
-            stored: Vec::new(),
-            list,
-            is_member: false,
-            takes_duplex: true,
-        })
+        Ok(Self { seeds, secret: random()?, stored: Vec::new(), list, is_member: false })
     }
 
     /// Upgrades a node that used its root key for everything but the log, and derived its secrets
@@ -118,14 +109,7 @@ impl OnlineKeys {
         }));
         let list = KeyList::sign(root.key(), FIRST + 1, keys);
         let stored = DERIVED.iter().map(|&purpose| (purpose.to_owned(), root.derived(purpose)));
-        Ok(Self {
-            seeds,
-            secret: random()?,
-            stored: stored.collect(),
-            list,
-            is_member: false,
-            takes_duplex: false,
-        })
+        Ok(Self { seeds, secret: random()?, stored: stored.collect(), list, is_member: false })
     }
 
     /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
@@ -187,7 +171,7 @@ impl OnlineKeys {
         let word = |is_set, word| if is_set { word } else { "" };
         let words = [
             word(words.has_base, PRUNED),
-            word(self.takes_duplex, DUPLEX),
+            DUPLEX,
             word(words.has_peers, PEER),
             word(self.is_member, MEMBER),
         ];
@@ -212,7 +196,7 @@ impl OnlineKeys {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let [_, takes_duplex, _, is_member] = header_words(lines.next()?)?;
+        let [.., is_member] = header_words(lines.next()?)?;
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -229,7 +213,7 @@ impl OnlineKeys {
                 LIST => {
                     let bytes = HEXLOWER_PERMISSIVE.decode(rest.as_bytes()).ok()?;
                     let list = KeyList::from_bytes(bytes).ok()?;
-                    let keys = Self { seeds, secret, stored, list, is_member, takes_duplex };
+                    let keys = Self { seeds, secret, stored, list, is_member };
                     return lines.next().is_none().then_some(keys);
                 }
                 _ => return None,
@@ -267,18 +251,6 @@ impl NodeKeys {
         // The checksum is not worth the risk of a write in place.
         replace_atomically(&path, keys.file_text(data, LocalWords::read(data)?)?.as_bytes())
             .map_err(|source| NodeKeysError::Io { path, source })
-    }
-
-    /// Lets the single node in the data directory `data` take duplex calls. Older releases then do not
-    /// start on it. A running node picks this up.
-    ///
-    /// # Errors
-    /// [`NodeKeysError`] names the file.
-    pub fn upgrade(data: &Path) -> Result<(), NodeKeysError> {
-        let _lock = lock(data)?;
-        let keys =
-            OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: data.join(FILE) })?;
-        OnlineKeys { takes_duplex: true, ..keys }.save(data, Existing::Replace)
     }
 }
 

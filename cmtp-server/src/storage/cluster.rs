@@ -59,8 +59,6 @@ pub(crate) const LEVEL: u32 = 5;
 pub(crate) const TEAM_LEVEL: u32 = 2;
 /// The format level from which every member applies `peers` entries and forwarded writes.
 const PEERS_LEVEL: u32 = 3;
-/// The format level from which the keys may have the header for duplex calls.
-pub(crate) const DUPLEX_LEVEL: u32 = 4;
 /// The format level from which the configuration may have an API on NATS.
 pub(crate) const NATS_LEVEL: u32 = 5;
 /// The format level from which members may prune their journals.

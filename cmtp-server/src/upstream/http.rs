@@ -221,7 +221,6 @@ impl HttpService {
             resumption: Resumption::of(http.api.as_ref()),
             credentials,
             duplex: DuplexRoute {
-                is_upgraded: keys.takes_duplex(),
                 is_signed: signer.is_some(),
                 takes_uploads: http.takes_uploads(),
                 body_max,

@@ -48,7 +48,7 @@ async fn a_door_starts_only_for_a_listed_api() {
     let routes = routes.as_array().unwrap();
     let api = json!({ "name": "shop", "reads": ["/search"], "secrets": ["x-pin"], "not-secret": [], "grpc": true,
         "address": false, "cancel": true, "cors": false, "signatures": true, "duplex": true,
-        "uploads": true, "searches": false, "store-max": 16 << 20, "needs-upgrade": false });
+        "uploads": true, "searches": false, "store-max": 16 << 20 });
     for target in ["0xS:shop:**", "0xSW:shop:**"] {
         let route = json!({ "target": target, "http": true, "headers": [], "timeout-ms": 5000, "api": api });
         assert!(routes.contains(&route), "{routes:?}");

@@ -5,6 +5,5 @@ mod operation;
 mod pieces;
 pub(crate) mod scene;
 mod spelling;
-pub(crate) mod upgrade;
 mod uploads;
 mod websockets;

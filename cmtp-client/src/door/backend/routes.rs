@@ -46,12 +46,9 @@ impl Route {
         kind: InputKind,
         is_searched: bool,
     ) -> Option<&'static str> {
-        let api = self.api.as_ref().filter(|api| api.knows_duplex());
+        let api = self.api.as_ref().filter(|api| api.duplex);
         Some(match api {
-            None => "the API's route has duplex = false, or is at a peer or an older node",
-            Some(api) if api.needs_upgrade => {
-                "WebSockets, full-duplex gRPC and large uploads pass once the node's operator has run `cmtpd upgrade`"
-            }
+            None => "the API's route has duplex = false, or is at a peer",
             Some(_) if kind == InputKind::WebSocket => return None,
             // [DUP-16]
             Some(api) if !api.signatures => {

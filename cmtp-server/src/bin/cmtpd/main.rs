@@ -40,7 +40,6 @@ mod status;
 mod tcp;
 mod team;
 mod terminal;
-mod upgrade;
 mod witness;
 
 use std::process::ExitCode;
@@ -124,7 +123,6 @@ enum Command {
     Policy(policy::Policy),
     Backup(backup::Backup),
     Restore(restore::Restore),
-    Upgrade(upgrade::Upgrade),
     Journal(journal::Journal),
     Erase(Box<erase::Erase>),
     Sessions(sessions::Sessions),
@@ -157,7 +155,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
             "demo",
         ],
     ),
-    ("Maintenance commands", &["backup", "restore", "erase", "keys", "journal", "upgrade"]),
+    ("Maintenance commands", &["backup", "restore", "erase", "keys", "journal"]),
     ("Access commands", &["member", "issuer", "grant", "sessions", "revoke"]),
     ("Network commands", &["cluster", "fleet", "peer", "door", "witness"]),
     ("Other commands", &["mine", "bench", "man", "completions"]),
@@ -244,9 +242,6 @@ fn main() -> ExitCode {
         }
         Command::Member(member) => {
             return member.run().unwrap_or_else(|error| report_error(&error));
-        }
-        Command::Upgrade(upgrade) => {
-            return upgrade.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Status(status) => {
             return status.run().unwrap_or_else(|error| report_error(&error));

@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use crate::storage::journal::Journal;
 
 impl Journal {
-    /// [DUP-22] Creates the directory durably, unless that has been done since the start.
+    /// Creates the directory durably, unless that has been done since the start.
     pub(crate) async fn fence(&self) -> io::Result<()> {
         let create = async || {
             let path = self.dir.join(FENCE);

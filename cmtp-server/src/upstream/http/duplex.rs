@@ -19,8 +19,6 @@ use crate::upstream::http::upload::StreamedBody;
 
 /// The duplex calls that a route takes.
 pub(super) struct DuplexRoute {
-    /// Whether the node's keys allow them (DUP-22).
-    pub(super) is_upgraded: bool,
     pub(super) is_signed: bool,
     pub(super) takes_uploads: bool,
     pub(super) body_max: u64,
@@ -45,10 +43,6 @@ impl DuplexRoute {
         let reject = |status, detail: &str| Err(Refusal::new(status, detail).without_effect());
         if !api.takes_duplex() {
             return reject(Status::NOT_IMPLEMENTED, "the API's route has duplex = false");
-        }
-        if !self.is_upgraded {
-            let detail = "this node takes duplex calls once its operator has run `cmtpd upgrade`";
-            return reject(Status::NOT_IMPLEMENTED, detail);
         }
         let length = InputLength::of(origin)
             .filter(|_| origin.has(LayerFlags::SIGNED) && !origin.has(LayerFlags::BODY));

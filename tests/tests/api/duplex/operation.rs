@@ -141,8 +141,19 @@ fn a_stop_cuts_conversations_and_waits_for_uploads() {
 }
 
 #[test]
+fn the_keys_of_the_first_formats_do_not_prevent_duplex_calls() {
+    let mut duplex = Duplex::new("");
+    duplex.node.kill();
+    let file = duplex.node.data().join("online.keys");
+    let keys = std::fs::read_to_string(&file).unwrap();
+    let (_, rest) = keys.split_once('\n').unwrap();
+    std::fs::write(&file, format!("cmtp-online-keys-v0\n{rest}")).unwrap();
+    duplex.node.restart();
+    duplex.api.converse(&duplex.listener()).exchange();
+}
+
+#[test]
 fn a_restored_call_has_an_unknown_outcome() {
-    // [DUP-22]
     let mut duplex = Duplex::new("");
     let (entrance, backup) = (duplex.listener(), duplex.home.file("backup"));
     let mut conversation = duplex.api.converse(&entrance);

@@ -93,7 +93,7 @@ impl ApiRequest {
             } else if header::REFERER == name && link_secrets(value).next().is_some() {
                 // [DOR-26] A browser that has opened a link sends it when it fetches the site's icon.
             } else if route.is_secret(name)
-                || (is_websocket || route.knows_duplex()) && header::SEC_WEBSOCKET_PROTOCOL == name
+                || (is_websocket || route.duplex) && header::SEC_WEBSOCKET_PROTOCOL == name
             {
                 headers.push_secret(name, value)?;
             } else {

@@ -26,10 +26,10 @@ impl Reach {
     fn of(command: &str) -> Self {
         match command {
             "api-key list" | "door key list" | "serve" | "init" | "demo" | "check-config"
-            | "restore" | "upgrade" | "journal check" | "keys list" | "keys jwks"
-            | "keys export-root" | "issuer check" | "policy check" | "policy explain"
-            | "peer list" | "peer keys" | "cluster status" | "cluster check" | "fleet init"
-            | "fleet status" | "fleet block" | "fleet erase" | "fleet retire" | "fleet recover"
+            | "restore" | "journal check" | "keys list" | "keys jwks" | "keys export-root"
+            | "issuer check" | "policy check" | "policy explain" | "peer list" | "peer keys"
+            | "cluster status" | "cluster check" | "fleet init" | "fleet status"
+            | "fleet block" | "fleet erase" | "fleet retire" | "fleet recover"
             | "fleet maintain" | "door" | "door erase" | "door policy" | "witness" | "mine"
             | "console" | "bench" | "man" | "completions" | "cluster invite" | "cluster remove"
             | "cluster transfer" | "cluster apply" | "cluster upgrade" | "cluster recover" => {
