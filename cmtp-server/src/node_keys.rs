@@ -5,6 +5,7 @@ mod current;
 mod encrypted;
 mod error;
 mod fleet;
+pub(crate) mod format;
 mod http;
 mod https;
 mod merge;
@@ -99,6 +100,7 @@ impl NodeKeys {
         data: &Path,
         moment: impl FnOnce(&PublicKey) -> RotationTime,
     ) -> Result<Self, NodeKeysError> {
+        format::check(data)?;
         let is_new = !Self::is_in(data);
         let root = match RootKey::in_data(data) {
             Ok(root) => Some(root),

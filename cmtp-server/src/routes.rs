@@ -181,7 +181,7 @@ impl Routes {
                     );
                     tracing::error!("{warning}");
                     all.warnings.push(warning);
-                    Route::new(route, config, keys, Endpoint::of(Unopened, role_of(route), ""))
+                    Route::new(route, config, Endpoint::of(Unopened, role_of(route), ""))
                 }
                 opened => opened?,
             };
@@ -344,12 +344,12 @@ impl Routes {
             // `service` never returns this.
             Destination::ForPeers(_) => Endpoint::of(Unopened, Role::Plain, ""),
         };
-        Ok(Route::new(route, config, keys, service))
+        Ok(Route::new(route, config, service))
     }
 }
 
 impl Route {
-    fn new(route: &RouteConfig, config: &Config, keys: &NodeKeys, service: Arc<Endpoint>) -> Self {
+    fn new(route: &RouteConfig, config: &Config, service: Arc<Endpoint>) -> Self {
         let api = api_of(route);
         Self {
             pattern: route.target.clone(),

@@ -133,6 +133,39 @@ fn cluster_format_1_opens() {
 }
 
 #[test]
+fn a_directory_of_a_higher_format_is_rejected() {
+    // [NKY-17]
+    let mut node = Node::start("");
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    succeeds(&node, &["backup", backup]);
+    node.kill();
+    let file = node.data().join("format");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "6\n");
+
+    fs::write(&file, "7\n").unwrap();
+    let other = folder.path().join("other");
+    for command in [
+        &["serve", "--listen", "127.0.0.1:0"][..],
+        &["journal", "check"],
+        &["keys", "rotate"],
+        &["backup", other.to_str().unwrap()],
+    ] {
+        let error = fails(&node, command);
+        assert!(error.contains("has format 7") && error.contains("newer release"), "{error}");
+    }
+    fs::write(&file, "seven").unwrap();
+    assert!(fails(&node, &["journal", "check"]).contains("not a format number"));
+
+    fs::write(&file, "7\n").unwrap();
+    succeeds(&node, &["restore", backup]);
+    fs::remove_file(&file).unwrap();
+    node.restart();
+    assert_eq!(fs::read_to_string(&file).unwrap(), "6\n");
+}
+
+#[test]
 fn team_format_1_opens() {
     let (folder, archive) =
         (tempfile::tempdir().unwrap(), root().join("tests/compat/team-1.tar.gz"));

@@ -23,7 +23,7 @@ use crate::node::open::{Foundation, close_unfinished};
 use crate::node::recovery::{NodeNotes, RecoveredState};
 use crate::node::reload::live;
 use crate::node::replica::Replica;
-use crate::node_keys::NodeKeys;
+use crate::node_keys::{NodeKeys, format};
 use crate::routes::Routes;
 use crate::service::Services;
 use crate::storage::cluster::Epoch;
@@ -62,6 +62,7 @@ impl Standby {
         local.check()?;
         let counters = Counters::default();
         let replica = Arc::new(Replica::open(&local, counters.journal.clone())?);
+        format::record(&local.data);
         let (keys, number) = (replica.journal().signing(), replica.journal().log_number());
         let config = match replica.note(EntryType::CONFIG).map_err(RebuildError::from)? {
             Some(entry) => local.with_shared(&String::from_utf8_lossy(&entry))?,

@@ -34,7 +34,7 @@ use crate::node::lost_entries::FailOn;
 use crate::node::monitor::{Counters, Monitor};
 use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
 use crate::node::reload::{Backends, digest, live, log_websocket_apis};
-use crate::node_keys::{CurrentKeys, NodeKeys};
+use crate::node_keys::{CurrentKeys, NodeKeys, format};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::routes::local::{BuiltIns, Local};
 use crate::service::Services;
@@ -105,6 +105,7 @@ impl Node {
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
         let found = RecoveredJournal::recover(&folder, config.journal.segment_bytes, &keys)?;
+        format::record(&config.data);
         let (index, recovered) = read(config, &found, &keys)?;
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;

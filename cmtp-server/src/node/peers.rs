@@ -1,7 +1,5 @@
 //! Changes to a running node's peers: `cmtp-spec/spec/34-mesh.md`.
 
-use std::io;
-
 use std::time::Duration;
 
 use cmtp_codec::Digest;
@@ -14,9 +12,7 @@ use crate::config::{PeersError, read_peers};
 use crate::node::recovery::NodeNotes;
 use crate::node::warnings::WarningSubject;
 use crate::node::{Node, NodeError};
-use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::pipeline::Pipeline;
-use crate::storage::journal::JournalError;
 use crate::storage::ledger::RebuildError;
 
 impl Node {
@@ -71,11 +67,6 @@ impl Node {
         let prepared = peers::check(&list, &self.did()).map_err(PeersError::from)?;
         let noted = NodeNotes::read(ledger.writes.index()).map_err(RebuildError::from)?.peers;
         let note = list.to_note();
-        // [NKY-17] The keys may also have been restored from a time before the first peer. A member
-        // changes its header when it appends the entry.
-        if (noted.is_some() || !list.peers().is_empty()) && !self.is_member() {
-            self.mark_keys().await?;
-        }
         // [MSH-3] A node MUST journal a list of peers before it takes effect.
         if noted.map_or(!list.peers().is_empty(), |noted| noted != Digest::of(&note)) {
             ledger.note(EntryType::PEERS, &note).await?;
@@ -88,20 +79,5 @@ impl Node {
         }
         iam.peers.replace(prepared);
         Ok(())
-    }
-
-    /// Keeps releases without forwarding from starting on the data directory.
-    async fn mark_keys(&self) -> Result<(), NodeError> {
-        let data = self.data.clone();
-        let marking = tokio::task::spawn_blocking(move || NodeKeys::mark_peers(&data));
-        match marking.await.map_err(|_panicked| NodeKeysError::Lost { path: self.data.clone() })? {
-            // [JRN-20] A node starts on a full disk, and applies its peers later.
-            Err(NodeKeysError::Io { source, .. })
-                if source.kind() == io::ErrorKind::StorageFull =>
-            {
-                Err(RebuildError::from(JournalError::Full).into())
-            }
-            marked => Ok(marked?),
-        }
     }
 }

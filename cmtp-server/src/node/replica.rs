@@ -187,10 +187,6 @@ impl Replica {
     /// Appends a signed commit, or checks that the journal already has its entries.
     fn append(&self, appender: &mut Appender<'_>, commit: Commit) -> io::Result<()> {
         if commit.first >= appender.next() {
-            // [NKY-17] The format level does not protect a backup or a recovery of this member.
-            if commit.pieces.iter().any(|piece| piece.entry.entry_type == EntryType::PEERS) {
-                NodeKeys::mark_peers(&self.data).map_err(io::Error::other)?;
-            }
             return appender.append(commit, |history, commit| self.update_index(history, commit));
         }
         let own =

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use cmtp_codec::{PublicKey, SignatureError};
 use cmtp_spec::{KeyUse, limits};
 
+use crate::node_keys::format::FORMAT;
+
 /// Returns the advice for a file error: `usual`, unless the file belongs to another user.
 fn advice(path: &Path, error: &io::Error, usual: &str) -> String {
     let own = rustix::process::geteuid().as_raw();
@@ -44,6 +46,24 @@ pub enum NodeKeysError {
     /// The file does not contain valid online keys.
     #[error("node keys {}: not a valid online key file; restore the file from a backup", path.display())]
     Malformed {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A newer release has used the data directory.
+    #[error(
+        "the data directory {} has format {format}, but this release reads only formats up to {FORMAT}; install a \
+         newer release, or restore a backup from before the upgrade",
+        data.display()
+    )]
+    NewerFormat {
+        /// The data directory.
+        data: PathBuf,
+        /// Its format.
+        format: u32,
+    },
+    /// The file with the data directory's format is damaged.
+    #[error("{}: not a format number; delete the file, unless a newer release has used the directory", path.display())]
+    BadFormat {
         /// The file.
         path: PathBuf,
     },

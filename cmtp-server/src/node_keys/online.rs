@@ -16,7 +16,7 @@ use crate::node_keys::error::NodeKeysError;
 use crate::node_keys::fleet::FLEET_LINKS;
 use crate::node_keys::https::{LINKS, OLD_LINKS};
 use crate::node_keys::root::RootKey;
-use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, random};
+use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, format, random};
 
 /// The contents of the file. The list's signature has not been verified yet.
 pub(super) struct OnlineKeys {
@@ -26,8 +26,7 @@ pub(super) struct OnlineKeys {
     /// Secrets that are stored by purpose, such as those that a node had before it had this file.
     pub(super) stored: Vec<(String, [u8; 32])>,
     pub(super) list: KeyList,
-    /// Whether the file belongs to a cluster member. It then has a header that older releases
-    /// reject, because they would append to the journal on their own.
+    /// [CLU-1] Whether the file belongs to a cluster member.
     pub(super) is_member: bool,
 }
 
@@ -59,6 +58,7 @@ impl Seeds {
 impl OnlineKeys {
     /// Reads the file in the data directory, if it exists.
     pub(super) fn load(data: &Path) -> Result<Option<Self>, NodeKeysError> {
+        format::check(data)?;
         let path = data.join(FILE);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -134,27 +134,18 @@ impl OnlineKeys {
         self.stored.retain(|(purpose, _)| purpose == RETIRED || ERASED.contains(&purpose.as_str()));
     }
 
-    /// Writes the file atomically. [NKY-17] The header keeps its [`LocalWords`].
+    /// Writes the file atomically.
     pub(super) fn save(&self, data: &Path, existing: Existing) -> Result<(), NodeKeysError> {
-        self.write(data, LocalWords::read(data)?, existing)
-    }
-
-    fn write(
-        &self,
-        data: &Path,
-        words: LocalWords,
-        existing: Existing,
-    ) -> Result<(), NodeKeysError> {
         let path = data.join(FILE);
-        write_whole(&path, self.file_text(data, words)?.as_bytes(), existing)
+        write_whole(&path, self.file_text(data)?.as_bytes(), existing)
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 
     /// Returns the content for the file in the data directory `data`.
-    fn file_text(&self, data: &Path, words: LocalWords) -> Result<String, NodeKeysError> {
-        // [CLU-39] Members compare their keys instead, also with older releases.
+    fn file_text(&self, data: &Path) -> Result<String, NodeKeysError> {
+        // [CLU-39] Members compare their keys instead.
         let checksum = (!self.is_member).then(|| checksum(&self.secret, &self.stored));
-        let text = self.text_under(&self.header(words), checksum);
+        let text = self.text_with(checksum);
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path: data.join(FILE) });
@@ -162,23 +153,13 @@ impl OnlineKeys {
         Ok(text)
     }
 
-    /// Returns the text for another member, which chooses the header by its own journal.
+    /// Returns the text for another member.
     pub(super) fn to_text(&self) -> String {
-        self.text_under(&self.header(LocalWords::default()), None)
+        self.text_with(None)
     }
 
-    fn header(&self, words: LocalWords) -> String {
-        let word = |is_set, word| if is_set { word } else { "" };
-        let words = [
-            word(words.has_base, PRUNED),
-            DUPLEX,
-            word(words.has_peers, PEER),
-            word(self.is_member, MEMBER),
-        ];
-        format!("cmtp-{}{HEADER_END}", words.concat())
-    }
-
-    fn text_under(&self, header: &str, checksum: Option<[u8; 32]>) -> String {
+    fn text_with(&self, checksum: Option<[u8; 32]>) -> String {
+        let header = if self.is_member { MEMBER_HEADER } else { HEADER };
         let hex = |bytes: &[u8]| HEXLOWER_PERMISSIVE.encode(bytes);
         let Seeds { tls, token, layer, log } = &self.seeds;
         let mut text = format!("{header}\n");
@@ -189,14 +170,13 @@ impl OnlineKeys {
         for (purpose, secret) in &self.stored {
             text += &format!("{STORED} {} {purpose}\n", hex(secret));
         }
-        // Older releases take this line for a secret that they do not use.
         text.extend(checksum.map(|it| format!("{STORED} {} {CHECKSUM}\n", hex(&it))));
         text + &format!("{LIST} {}\n", hex(&self.list.to_bytes()))
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let [.., is_member] = header_words(lines.next()?)?;
+        let is_member = is_member_header(lines.next()?)?;
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -223,20 +203,6 @@ impl OnlineKeys {
 }
 
 impl NodeKeys {
-    /// [NKY-17] Changes the header of the keys in the data directory `data`, so that releases without
-    /// forwarding do not start on it. They would rebuild the index without the writes of peers.
-    ///
-    /// Call this before a `peers` entry is journalled. Blocks on the disk.
-    pub(crate) fn mark_peers(data: &Path) -> Result<(), NodeKeysError> {
-        LocalWords::change(data, |it| LocalWords { has_peers: true, ..it })
-    }
-
-    /// [PRU-3] Like [`Self::mark_peers`], for releases that can't read a pruned journal. Call this before the first
-    /// base is written.
-    pub(crate) fn mark_base(data: &Path) -> Result<(), NodeKeysError> {
-        LocalWords::change(data, |it| LocalWords { has_base: true, ..it })
-    }
-
     /// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
     pub(crate) fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {
         let path = data.join(FILE);
@@ -249,7 +215,7 @@ impl NodeKeys {
         let keys =
             OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
         // The checksum is not worth the risk of a write in place.
-        replace_atomically(&path, keys.file_text(data, LocalWords::read(data)?)?.as_bytes())
+        replace_atomically(&path, keys.file_text(data)?.as_bytes())
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 }
@@ -257,51 +223,24 @@ impl NodeKeys {
 /// Returns a checksum of the secrets. The key list covers only the seeds.
 fn checksum(secret: &[u8; 32], stored: &[(String, [u8; 32])]) -> [u8; 32] {
     let mut bytes = secret.to_vec();
-    // Older releases replace the fleet's secret without updating the checksum.
+    // Stored checksums do not cover the fleet's secret.
     for (purpose, secret) in stored.iter().filter(|(purpose, _)| purpose != FLEET_LINKS) {
         bytes.extend([secret, purpose.as_bytes()].concat());
     }
     Digest::of(&bytes).0
 }
 
-/// Returns which of the words for a base, duplex calls, peers and a member a header has.
-fn header_words(line: &str) -> Option<[bool; 4]> {
+/// Returns whether `line` is a member's header, or `None` if it is no header.
+fn is_member_header(line: &str) -> Option<bool> {
     let mut rest = line.strip_prefix("cmtp-")?;
-    let words = [PRUNED, DUPLEX, PEER, MEMBER]
-        .map(|word| rest.strip_prefix(word).map(|it| rest = it).is_some());
-    (rest == HEADER_END).then_some(words)
-}
-
-/// The words of the header that depend on the data directory's own journal.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct LocalWords {
-    has_base: bool,
-    has_peers: bool,
-}
-
-impl LocalWords {
-    fn read(data: &Path) -> Result<Self, NodeKeysError> {
-        let path = data.join(FILE);
-        match fs::read(&path) {
-            Ok(text) => {
-                let words = String::from_utf8_lossy(&text).lines().next().and_then(header_words);
-                let [has_base, _, has_peers, _] = words.unwrap_or_default();
-                Ok(Self { has_base, has_peers })
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(source) => Err(NodeKeysError::Io { path, source }),
-        }
+    // Stored files have any of these words, which mean nothing.
+    for word in ["pruned-", "duplex-", "peer-"] {
+        rest = rest.strip_prefix(word).unwrap_or(rest);
     }
-
-    fn change(data: &Path, change: impl Fn(Self) -> Self) -> Result<(), NodeKeysError> {
-        let words = Self::read(data)?;
-        if change(words) == words {
-            return Ok(());
-        }
-        let _lock = lock(data)?;
-        let lost = || NodeKeysError::Lost { path: data.join(FILE) };
-        let keys = OnlineKeys::load(data)?.ok_or_else(lost)?;
-        keys.write(data, change(Self::read(data)?), Existing::Replace)
+    match rest {
+        "online-keys-v0" => Some(false),
+        "member-online-keys-v0" => Some(true),
+        _ => None,
     }
 }
 
@@ -389,11 +328,8 @@ fn decode(hex: &str) -> Option<[u8; 32]> {
 
 pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
-const PRUNED: &str = "pruned-";
-const DUPLEX: &str = "duplex-";
-const PEER: &str = "peer-";
-const MEMBER: &str = "member-";
-const HEADER_END: &str = "online-keys-v0";
+const HEADER: &str = "cmtp-duplex-online-keys-v0";
+const MEMBER_HEADER: &str = "cmtp-duplex-member-online-keys-v0";
 const TLS: &str = "tls";
 const TOKEN: &str = "token";
 const LAYER: &str = "layer";

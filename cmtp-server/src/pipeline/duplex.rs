@@ -4,8 +4,6 @@
 mod credit;
 mod flow;
 
-use std::io;
-
 use cmtp_client::door::InputReceiver;
 use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
@@ -54,10 +52,6 @@ pub(super) async fn run_duplex<'a>(
     let mut flow = Flow::new(settings, inlet, feed, credits);
     let is_wanted = if stop.is_received() { Err(cancelled()) } else { flow.check_unsent() };
     let work = match waiting.and(is_wanted).and(work) {
-        Ok(work) => exchange.pipeline.ledger.journal.fence().await.map(|()| work).map_err(unfenced),
-        rejected => rejected,
-    };
-    let work = match work {
         Ok(work) => work,
         Err(refusal) => {
             return exchange
@@ -236,11 +230,6 @@ fn rejection(end: StreamEnd) -> Refusal {
         StreamEnd::Failed(refusal) | StreamEnd::Rejected(refusal) => refusal,
         StreamEnd::Complete => Refusal::internal("the call ended without a response"),
     }
-}
-
-fn unfenced(error: io::Error) -> Refusal {
-    tracing::warn!(%error, "cannot prepare the journal's directory for duplex calls");
-    Refusal::unavailable("the node cannot write to its journal")
 }
 
 const ROUTE_LOST: &str = "the route was removed, or takes no duplex calls of this kind any more";

@@ -21,7 +21,6 @@ mod condition;
 mod erase;
 mod expire;
 pub(crate) mod extend;
-mod fence;
 mod filter_keys;
 mod find;
 mod group;
@@ -70,7 +69,7 @@ use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
 use cmtp_journal::Item;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{OnceCell, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::share::pool::Account;
@@ -121,7 +120,6 @@ pub(crate) struct Journal {
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
     lock: Mutex<Option<File>>,
-    fenced: OnceCell<()>,
 }
 
 /// An entry's index and its time, in microseconds since 1970.

@@ -12,8 +12,6 @@ use cmtp_tests::notes::notes;
 use cmtp_tests::{Node, until};
 use tokio::task::block_in_place;
 
-use super::storage::header;
-
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n";
 const FORWARDING: &[&str] = &["--scope", "0xP:**", "--write", "0xP:**"];
 
@@ -63,7 +61,7 @@ fn fail_over(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_stands_once_when_the_server_fails_over() {
-    // [MSH-16] [MSH-22] [CLU-25] [NKY-17]
+    // [MSH-16] [MSH-22] [CLU-25]
     let (shop, mut bank) = (Node::start(""), Cluster::single_node(CONFIG, None));
     serve(&bank[1], &shop.did);
     let is_noted = async || succeeds(&bank[1], &["journal", "list"]).contains(" peers ");
@@ -102,14 +100,10 @@ async fn a_write_stands_once_when_the_server_fails_over() {
     block_in_place(|| {
         bank.command(&["keys", "rotate", "--root", &root]);
         bank.command(&["cluster", "check"]);
-        for id in bank.ids() {
-            assert_eq!(header(&bank[id]), "cmtp-duplex-peer-member-online-keys-v0", "member {id}");
-        }
         // This member has never had the directory of peers.
         bank.stop(3);
         succeeds(&bank[3], &["cluster", "recover", "--yes", "--root", &root]);
     });
-    assert_eq!(header(&bank[3]), "cmtp-duplex-peer-online-keys-v0");
     bank[3].restart();
     bank[3].kill();
     let lists = notes(&bank[3], EntryType::PEERS);

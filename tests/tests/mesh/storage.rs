@@ -238,41 +238,19 @@ async fn an_erased_rejection_still_claims_its_id() {
     assert_eq!(said(&mesh.send(mesh.request("0xS:0x001:late")).await), "404");
 }
 
-/// Returns the first line of a node's `online.keys`.
-pub(super) fn header(node: &Node) -> String {
-    let keys = fs::read_to_string(node.data().join("online.keys")).unwrap();
-    keys.lines().next().unwrap().to_owned()
-}
-
 #[tokio::test]
-async fn a_node_that_had_a_peer_keeps_a_header_that_older_releases_reject() {
-    // [NKY-17]
-    const WITH_PEERS: &str = "cmtp-duplex-peer-online-keys-v0";
-    let (mut node, other) = (Node::start(""), Home::new());
-    let keys = node.data().join("online.keys");
-    let before = fs::read(&keys).unwrap();
-    assert_eq!(header(&node), "cmtp-duplex-online-keys-v0");
+async fn a_backup_has_the_peers() {
+    let (node, other) = (Node::start(""), Home::new());
     // A backup must not mistake this directory for that of a journal.
     write_peer(node.data(), "journal", &other.did, "", PERMIT_ALL);
     let is_noted = async || succeeds(&node, &["journal", "list"]).contains(" peers ");
     until("the peer is journalled", is_noted).await;
-    assert_eq!(header(&node), WITH_PEERS);
 
     fs::create_dir_all(node.data().join("peer-logs")).unwrap();
     fs::write(node.data().join("peer-logs/state"), "").unwrap();
     let backup = other.file("backup");
     succeeds(&node, &["backup", backup.to_str().unwrap()]);
-    assert_eq!(header(&Node::stopped(&backup)), WITH_PEERS);
     for file in ["peers/journal/peer.toml", "peers/journal/access.cedar", "peer-logs/state"] {
         assert!(backup.join(file).exists(), "{file}");
     }
-
-    // The journal still has the entry, whatever the directory and the key file now say.
-    node.kill();
-    fs::remove_dir_all(node.data().join("peers")).unwrap();
-    fs::write(&keys, before).unwrap();
-    node.restart();
-    assert_eq!(header(&node), WITH_PEERS);
-    succeeds(&node, &["keys", "rotate"]);
-    assert_eq!(header(&node), WITH_PEERS);
 }

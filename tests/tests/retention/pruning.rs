@@ -179,8 +179,6 @@ async fn expired_entries_leave_and_the_state_stays() {
     scene.add_entries(300);
     scene.prune_at(8).await;
     assert!(scene.pieces().len() < 400, "{}", scene.pieces().len());
-    let keys = fs::read_to_string(scene.node.data().join("online.keys")).unwrap();
-    assert!(keys.starts_with("cmtp-pruned-"));
     assert!(scene.warns_of("expired entries are gone up to") && scene.warns_of("kept commits"));
     assert!(scene.status()["usage"]["added_per_day"].as_u64().unwrap() > 0);
     // A watch passes the pruned writes.

@@ -41,8 +41,7 @@ pub(crate) fn modified(dir: &Path) -> Option<SystemTime> {
     fs::metadata(dir.join(NAME)).ok()?.modified().ok()
 }
 
-/// Returns the path of the base's copy. It has the name of a journal's first file, so that an older release
-/// finds no journal, rather than one with a gap.
+/// Returns the path of the base's copy. It has the name of a journal's first file.
 pub fn copy_path(dir: &Path) -> PathBuf {
     files::path(dir, 0, WAL)
 }

@@ -46,7 +46,6 @@ enum Command {
     /// Make this node the first member of a new cluster.
     ///
     /// The node keeps its DID, its journal and its settings. It becomes a member at its next start.
-    /// Older releases can't run on the data directory afterwards.
     ///
     ///   cmtpd cluster init --address 10.0.0.1
     #[command(verbatim_doc_comment)]

@@ -88,7 +88,6 @@ pub(super) fn replace_journal(
     if base.log_start < base.edge.size() && edge.into_levels().root() != base.edge.root() {
         return Err(unusable(archive, "its entries are not those of its base"));
     }
-    NodeKeys::mark_base(staging)?;
     let signed = base::replace(&dir, &base, keys).map_err(at(&dir))?;
     base::finish(&dir, &signed).map_err(at(&dir))
 }

@@ -106,7 +106,6 @@ pub(super) fn write_access(
         for peer in list.ok_or_else(|| lost("peers"))?.peers() {
             write_peer(staging, peer).map_err(|error| at(staging)(io::Error::other(error)))?;
         }
-        NodeKeys::mark_peers(staging)?;
     }
     Ok(())
 }

@@ -16,7 +16,6 @@ use crate::builtin::evidence::retention::KEPT_BYTES;
 use crate::config::{JOURNAL, LOG};
 use crate::node::replica::Replica;
 use crate::node::replica::import::EXPORT_BYTES;
-use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{Differs, Export};
 use crate::storage::journal::{base, take_commit, unless_pruned};
 use crate::storage::log::LogDir;
@@ -154,7 +153,6 @@ impl Replica {
             base = base.index,
             "replacing the journal by the leader's kept commits"
         );
-        NodeKeys::mark_base(&self.data).map_err(io::Error::other)?;
         if let Some(last) = entries.checked_sub(1) {
             self.storage.move_to_segment(last)?;
         }
@@ -167,9 +165,6 @@ impl Replica {
             drop(log);
             self.rebuild_index()
         })?;
-        if self.note(EntryType::PEERS)?.is_some() {
-            NodeKeys::mark_peers(&self.data).map_err(io::Error::other)?;
-        }
         self.note_list(self.note(EntryType::KEYS)?);
         Ok(())
     }

@@ -8,7 +8,7 @@ use cmtp_codec::journal::Damage;
 use cmtp_codec::log::log_origin;
 use cmtp_journal::{Cause, DamagedFile, ReadError};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::batcher::Batcher;
@@ -138,7 +138,6 @@ impl Journal {
             signing,
             dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
-            fenced: OnceCell::new(),
         };
         Ok((journal, writer, batches))
     }

@@ -17,7 +17,6 @@ use crate::node_keys::NodeKeys;
 use crate::storage::files::{allocate, is_full};
 use crate::storage::index::Seals;
 use crate::storage::journal::base;
-use crate::storage::journal::fence::is_fence;
 use crate::storage::journal::history::History;
 use crate::storage::journal::lock::lock;
 use crate::storage::journal::offsets::SegmentSummary;
@@ -208,7 +207,8 @@ fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
     for entry in fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
         let extension = path.extension().and_then(|extension| extension.to_str());
-        let stays = path.file_name().is_some_and(|name| is_reserve(name) || is_fence(name));
+        // Formats 4 to 6 may have an empty directory with this extension.
+        let stays = path.file_name().is_some_and(is_reserve) || path.is_dir();
         if extension.is_some_and(|extension| extension.ends_with(UNFINISHED)) && !stays {
             fs::remove_file(&path).map_err(io)?;
         }

@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use cmtp_codec::journal::{Base, Commit};
 use parking_lot::Mutex;
-use tokio::sync::{OnceCell, oneshot};
+use tokio::sync::oneshot;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::Epoch;
@@ -86,7 +86,6 @@ impl ReplicaJournal {
             dir: own.dir.clone(),
             signing: Arc::clone(&own.signing),
             lock: Mutex::default(),
-            fenced: OnceCell::new(),
         }
     }
 

@@ -115,7 +115,7 @@ pub(crate) fn is_reserve(name: &OsStr) -> bool {
     name == WAL_FILE || name == SPACE_FILE
 }
 
-/// Names of the reserve files. Older releases remove files with this extension at startup.
+/// Names of the reserve files.
 const WAL_FILE: &str = "reserve-log.unfinished";
 const SPACE_FILE: &str = "reserve-room.unfinished";
 /// Extra bytes needed to move a WAL file: the last blocks of three files, and concurrent writes by

@@ -145,9 +145,9 @@ fn the_keys_of_the_first_formats_do_not_prevent_duplex_calls() {
     let mut duplex = Duplex::new("");
     duplex.node.kill();
     let file = duplex.node.data().join("online.keys");
-    let keys = std::fs::read_to_string(&file).unwrap();
+    let keys = fs::read_to_string(&file).unwrap();
     let (_, rest) = keys.split_once('\n').unwrap();
-    std::fs::write(&file, format!("cmtp-online-keys-v0\n{rest}")).unwrap();
+    fs::write(&file, format!("cmtp-online-keys-v0\n{rest}")).unwrap();
     duplex.node.restart();
     duplex.api.converse(&duplex.listener()).exchange();
 }

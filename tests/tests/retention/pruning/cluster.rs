@@ -1,7 +1,5 @@
 //! Members prune their own journals, and one that is far behind gets the leader's kept commits.
 
-use std::fs;
-
 use cmtp_tests::clock::Clock;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::{Home, OutputExt, until};
@@ -60,7 +58,6 @@ async fn members_prune_and_catch_up_with_a_pruned_leader() {
     for id in [absent, new] {
         let data = cluster[id].data();
         assert!(base_in(data).index >= end && strays(data).is_empty(), "member {id}");
-        assert!(fs::read_to_string(data.join("online.keys")).unwrap().starts_with("cmtp-pruned-"));
     }
 
     // The imported journal has the old state, and its log proves an old entry.

@@ -11,7 +11,6 @@ use cmtp_codec::journal::{Base, KeptSegment};
 
 use crate::builtin::evidence::retention::is_worth_compacting;
 use crate::builtin::evidence::retention::kept::Kept;
-use crate::node_keys::NodeKeys;
 use crate::storage::index::Index;
 use crate::storage::journal::Journal;
 use crate::storage::log::TransparencyLog;
@@ -154,7 +153,7 @@ impl Run {
         mut kept: Kept,
         base: &Base,
     ) -> io::Result<Progress> {
-        let Storage { data, journal, index, .. } = &self.storage;
+        let Storage { journal, index, .. } = &self.storage;
         if let Some(first) = previous.map(|it| it.span().start)
             && journal.segment_size(first)? as usize + kept.bytes <= KEPT_BYTES
             && let Ok(mut merged) = Kept::read(journal, index, first, base.edge.size())
@@ -164,7 +163,6 @@ impl Run {
             span.start = first;
         }
         let Some(_locked) = journal.lock_records()? else { return Ok(Progress::Waiting) };
-        NodeKeys::mark_base(data).map_err(io::Error::other)?;
         journal.prune(span, &kept.commits, base)?;
         Ok(Progress::More)
     }
