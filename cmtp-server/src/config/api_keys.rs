@@ -1,6 +1,5 @@
 //! The API keys of one API, and their file. Only their hashes are stored.
 
-mod checksum;
 mod fault;
 mod file;
 
@@ -41,9 +40,6 @@ pub struct ApiKey {
     /// The time of the last change of the groups, in microseconds since 1970. A restore keeps the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<u64>,
-    /// A CRC-32 of `name`, `created`, `since` and `sha256`. Outside a file, only a damaged entry has it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    checksum: Option<u32>,
 }
 
 impl ApiKey {
@@ -133,7 +129,6 @@ impl ApiKey {
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
         check_names(name, &groups)?;
-        check_undamaged(keys, name)?;
         if keys.iter().any(|key| key.name == name) {
             return Err(ApiKeyError::Taken(name.to_owned()));
         }
@@ -161,7 +156,6 @@ impl ApiKey {
         name: &str,
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
-        check_undamaged(keys, name)?;
         match Vec::from_iter(keys.iter().filter(|key| key.name == name))[..] {
             [] => Err(ApiKeyError::Unknown(name.to_owned())),
             [first] => {
@@ -177,14 +171,13 @@ impl ApiKey {
     /// Replaces the groups of all keys of the user `name`, and returns the first key.
     ///
     /// # Errors
-    /// If there is no such key, its entry is damaged, or a name is invalid.
+    /// If there is no such key, or a name is invalid.
     pub fn set_groups(
         keys: &mut [Self],
         name: &str,
         groups: &BTreeSet<String>,
     ) -> Result<Self, ApiKeyError> {
         check_names(name, groups)?;
-        check_undamaged(keys, name)?;
         for key in keys.iter_mut().filter(|key| key.name == name && key.groups != *groups) {
             key.groups.clone_from(groups);
             // The clock may have been set back.
@@ -197,20 +190,15 @@ impl ApiKey {
     /// Removes the keys of the user `name`, and returns the first. With `only_old`, the second stays.
     ///
     /// # Errors
-    /// If there is no such key, or with `only_old` no second one or a damaged one.
+    /// If there is no such key, or with `only_old` no second one.
     pub fn remove(keys: &mut Vec<Self>, name: &str, only_old: bool) -> Result<Self, ApiKeyError> {
-        if only_old {
-            check_undamaged(keys, name)?;
-        }
         let first = keys.iter().position(|key| key.name == name);
-        let first = first.or_else(|| keys.iter().position(|key| key.may_belong_to(name)));
         let first = first.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?;
         if only_old && keys.iter().filter(|key| key.name == name).count() == 1 {
             return Err(ApiKeyError::HasOne(name.to_owned()));
         }
         let removed = keys.remove(first);
-        // A restore would repair a damaged entry that stays.
-        keys.retain(|key| only_old || !key.may_belong_to(name));
+        keys.retain(|key| only_old || key.name != name);
         Ok(removed)
     }
 
@@ -232,7 +220,6 @@ impl ApiKey {
             sha256: format!("{}{suffix}", Self::hash(secret.as_bytes())),
             since: Some(since),
             changed: None,
-            checksum: None,
         };
         keys.push(key.clone());
         Ok((key, secret))
@@ -278,9 +265,6 @@ pub enum ApiKeyError {
     /// The user has no second key.
     #[error("{0} has only one key; add its replacement first: cmtpd api-key add {0} --next")]
     HasOne(String),
-    /// An entry that may be the user's is damaged.
-    #[error("an entry that may belong to {0} is damaged; see `cmtpd api-key list`")]
-    Damaged(String),
     /// The system provides no random numbers.
     #[error(transparent)]
     Randomness(#[from] entropy::NoEntropy),
@@ -321,14 +305,6 @@ fn check_names(name: &str, groups: &BTreeSet<String>) -> Result<(), ApiKeyError>
     }
     if groups.len() > GROUPS_MAX {
         return Err(ApiKeyError::Groups);
-    }
-    Ok(())
-}
-
-/// A damaged entry may belong to either of two users, so a change for one of them could hit the other.
-fn check_undamaged(keys: &[ApiKey], name: &str) -> Result<(), ApiKeyError> {
-    if keys.iter().any(|key| key.is_damaged() && key.may_belong_to(name)) {
-        return Err(ApiKeyError::Damaged(name.to_owned()));
     }
     Ok(())
 }

@@ -30,10 +30,6 @@ enum Cause {
         "entry {number} ({user}) has the same sha256, but another name, other groups or another expiry"
     )]
     Ambiguous { number: usize, user: String },
-    #[error(
-        "one bit has changed since cmtpd wrote it with {0} (if that was your edit, delete the entry's checksum)"
-    )]
-    Damaged(String),
 }
 
 impl ApiKeyFault {
@@ -42,9 +38,7 @@ impl ApiKeyFault {
         let rivals = rivals(keys);
         let mut faults = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
-            let cause = if let Some(fields) = key.original_fields() {
-                Cause::Damaged(fields)
-            } else if let Err(error) = check_names(&key.name, &key.groups) {
+            let cause = if let Err(error) = check_names(&key.name, &key.groups) {
                 Cause::Names(error)
             } else if !is_hash(&key.sha256) {
                 Cause::Hash(key.sha256.clone())
@@ -56,11 +50,6 @@ impl ApiKeyFault {
             faults.insert(index, Self { number: index + 1, user: key.user().id, cause });
         }
         faults
-    }
-
-    /// Returns whether the entry's checksum shows damage, which is never in its groups.
-    pub(crate) const fn is_damage(&self) -> bool {
-        matches!(self.cause, Cause::Damaged(_))
     }
 }
 
@@ -126,7 +115,6 @@ mod tests {
             created: 0,
             since: None,
             changed: None,
-            checksum: None,
             sha256: digit.repeat(64),
         }
     }
@@ -134,6 +122,13 @@ mod tests {
     fn with_suffix(mut key: ApiKey, suffix: &str) -> ApiKey {
         key.sha256.push_str(suffix);
         key
+    }
+
+    #[test]
+    fn a_stored_checksum_is_ignored() {
+        let sha256 = "a".repeat(64);
+        let entry = serde_json::json!({ "name": "ada", "groups": ["shop"], "created": 0, "sha256": sha256, "checksum": 1 });
+        assert_eq!(serde_json::from_value(entry).ok(), Some(key("ada", "shop", "a")));
     }
 
     #[test]

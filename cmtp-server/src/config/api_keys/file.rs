@@ -58,10 +58,8 @@ impl ApiKeyFile {
             Err(error) if error.is_missing() => return Ok(Vec::new()),
             text => text?,
         };
-        let mut keys: Vec<ApiKey> = serde_json::from_str(&text)
-            .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })?;
-        keys.iter_mut().for_each(ApiKey::drop_checksum);
-        Ok(keys)
+        serde_json::from_str(&text)
+            .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })
     }
 
     /// Returns the file of `api` in the data directory of a node.
@@ -217,15 +215,11 @@ impl ApiKeyFile {
     }
 }
 
-/// Omits the white space if the JSON would exceed `max` bytes, and then also the checksums. A file that has
-/// neither can thus still be changed.
+/// Omits the white space if the JSON would exceed `max` bytes. A file without any can thus still be changed.
 fn encode_within(keys: &[ApiKey], max: u64) -> io::Result<Vec<u8>> {
-    let checked = Vec::from_iter(keys.iter().map(ApiKey::with_checksum));
-    for encode in [serde_json::to_vec_pretty::<[ApiKey]>, serde_json::to_vec::<[ApiKey]>] {
-        let json = encode(&checked)?;
-        if json.len() as u64 <= max {
-            return Ok(json);
-        }
+    let json = serde_json::to_vec_pretty(keys)?;
+    if json.len() as u64 <= max {
+        return Ok(json);
     }
     Ok(serde_json::to_vec(keys)?)
 }

@@ -49,9 +49,7 @@ pub(crate) struct DatedGroups {
 
 impl KeysAt {
     pub(crate) fn new(api: String, keys: Vec<ApiKey>, time: u64) -> Self {
-        let mut faults = ApiKeyFault::find(&keys);
-        // A restore replaces a damaged entry with the backup's, whose groups may be outdated.
-        faults.retain(|_, fault| !fault.is_damage());
+        let faults = ApiKeyFault::find(&keys);
         let sha256 = BTreeSet::from_iter(keys.iter().map(|key| key.sha256.clone()));
         let positions: HashMap<&String, usize> = sha256.iter().zip(0..).collect();
         let mut shared: BTreeMap<_, Vec<usize>> = BTreeMap::new();
@@ -217,12 +215,7 @@ mod tests {
     fn the_last_command_decides_and_then_the_newest_record() {
         // [LOG-30]
         let earlier_release = json!({ "api": "shop", "sha256": ["b".repeat(64)], "time": 99 });
-        let file = ApiKeyFile::encode(&[key("b", "gold", 6)]).unwrap();
-        let mut damaged: Vec<ApiKey> = serde_json::from_slice(&file).unwrap();
-        damaged[0].name = "c".to_owned();
-        assert!(ApiKeyFault::find(&damaged)[&0].is_damage());
         for (later, expected) in [
-            (KeysAt::new("shop".to_owned(), damaged, 1), "gold"),
             (record("gold", 6, 1), "gold"),
             (record("gold", 4, 99), "free"),
             (record("gold", 5, 10), "gold"),
