@@ -446,7 +446,7 @@ impl Config {
             bus: Some(spanned(self.bus.to_string())),
             body_max: Some(self.body_max),
             console: self.console.clone(),
-            // The text becomes a cluster's `config` entry, in which an older member would reject this key.
+            // The text becomes a cluster's `config` entry, and this key is each member's own.
             access_log: None,
             http: Some(spanned(HttpTable {
                 listen: self.http,

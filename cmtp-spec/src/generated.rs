@@ -373,7 +373,7 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const CHECKPOINT_FRAME_MAX: u64 = 20_480;
-    /// Maximum payload of SECRETS; equal to `unknown-frame-max`, so that older peers can skip it.
+    /// Maximum payload of SECRETS.
     ///
     /// Unit: bytes.
     pub const SECRETS_FRAME_MAX: u64 = 65_536;
@@ -1165,8 +1165,6 @@ pub mod binding {
     pub const LOG_PROOF: &str = "0xI:log:proof";
     /// In-toto predicate type of the statement in an export.
     pub const EXPORT_PREDICATE: &str = "urn:cmtp:exchange:v0";
-    /// Field with which a caller asks for the full form of an export's statement; its value is `1`.
-    pub const EXPORT_STATEMENT: &str = "export-statement";
     /// HPKE `info` for the keys that a node encrypts to a service (RFC 9180).
     pub const BUS_KEYS_INFO: &str = "cmtp/0 bus keys";
     /// NATS micro metadata key that marks a layered service, with the value `layered`.

@@ -110,23 +110,30 @@ fn cluster_format_1_opens() {
         until("the command asks for an upgrade", || {
             let error = fails(&first, arguments);
             eprint!("{error}");
-            error.contains("cmtpd cluster upgrade").then_some(())
+            error.contains("needs level 5; run `cmtpd cluster upgrade`").then_some(())
         });
     };
+    let level = || {
+        until("the status has a level", || {
+            let status = first.cmtpd(&["cluster", "status", "--json"]).stdout;
+            serde_json::from_slice::<serde_json::Value>(&status).ok()?["level"].as_u64()
+        })
+    };
     passes(&["cluster", "check"]);
-    // [TEM-8] A team needs format level 2.
+    // [CLU-31]
     let add = ["member", "add", "ada", &home.did];
     needs_upgrade(&add);
-    // [NAT-35] An API on NATS needs level 5.
     let file = folder.join("nats.toml");
     fs::write(&file, format!("{config}\n[[route]]\napi = 'tea'\nto = 'nats:tea'\n")).unwrap();
     let apply_route = ["cluster", "apply", "--yes", "--config", file.to_str().unwrap()];
     needs_upgrade(&apply_route);
-    // [CLU-31] Peers need level 3.
     write_peer(first.data(), "bank", &home.did, "", "");
     let apply = ["cluster", "apply", "--yes"];
     needs_upgrade(&apply);
+    assert!(level() < 5);
+    // [CLU-22]
     passes(&["cluster", "upgrade"]);
+    assert_eq!(level(), 5);
     passes(&add);
     passes(&apply);
     passes(&apply_route);
@@ -163,6 +170,22 @@ fn a_directory_of_a_higher_format_is_rejected() {
     fs::remove_file(&file).unwrap();
     node.restart();
     assert_eq!(fs::read_to_string(&file).unwrap(), "6\n");
+}
+
+#[test]
+fn an_export_with_a_short_statement_verifies() {
+    // [EXP-7]
+    let folder = tempfile::tempdir().unwrap();
+    let archive = root().join("tests/compat/format-4.tar.gz");
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
+    let folder = folder.path().join("compat-4");
+    let did =
+        stdout_of(Command::new(binary("cmtpd")).args(["did", "--data"]).arg(folder.join("shop")));
+    let home = Home::empty();
+    let text = stdout_of(
+        home.command().args(["verify", "--pin", did.trim()]).arg(folder.join("read.asice")),
+    );
+    assert!(text.starts_with("authentic") && text.contains("CN=bank"), "{text}");
 }
 
 #[test]

@@ -168,8 +168,8 @@ async fn requests_that_would_be_misunderstood_are_rejected() {
         ("0xE:orders", "group=g from=1", Status::BAD_REQUEST),
         ("0xE:orders", "group=g at-once=1 from=2026-12-24T20:00:00Z", Status::BAD_REQUEST),
         ("0xE:orders", "group=g at-once=1 previous=0", Status::BAD_REQUEST),
-        // Clients of earlier releases send these when they reconnect.
-        ("0xE:orders", "group=g at-once=1 from=2", Status::OK),
+        ("0xE:orders", "group=g at-once=1 from=2", Status::BAD_REQUEST),
+        ("0xE:orders", "group=g at-once=1", Status::OK),
         ("0xE:orders", "group=g verb=dead from=2", Status::OK),
     ] {
         let pairs = fields.split(' ').filter_map(|field| field.split_once('='));

@@ -264,7 +264,7 @@ fn only_the_operator_manages_the_team() {
 
 #[test]
 fn a_cluster_keeps_its_team_through_a_failover() {
-    // [TEM-4] [TEM-8]
+    // [TEM-4]
     let mut cluster = Cluster::start("", 3);
     write_policies(&cluster[1], POLICIES);
     cluster.command(&["cluster", "apply", "--yes"]);

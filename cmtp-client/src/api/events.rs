@@ -143,7 +143,6 @@ impl Events {
     ///
     /// Store both with the result of each event. With the time, the node detects that a restore has
     /// given the number to another event. Without it, the node only checks that the number exists.
-    /// Older nodes check neither.
     pub fn resume(channel: Channel, target: Fqmn, sequence: u64, time: Option<SystemTime>) -> Self {
         let from = Beginning::Event(sequence.saturating_add(1));
         Self {
@@ -184,7 +183,7 @@ impl Events {
     /// needed.
     ///
     /// Call it to be sure that [`Beginning::Now`] is before an event that you are about to cause.
-    /// Older nodes confirm only with the first event. This method is cancel safe.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// [`EventsError`].
@@ -194,9 +193,7 @@ impl Events {
                 Some(lines) => lines,
                 None => {
                     let streaming = self.channel.open(self.request()?).await?;
-                    // Older nodes send nothing before the first event. QUIC's idle timeout detects
-                    // a dead node.
-                    self.lines.insert(Lines::new(streaming.begins_within(Duration::MAX)))
+                    self.lines.insert(Lines::new(streaming))
                 }
             };
             let head = lines.streaming().wait_for_head().await;
@@ -431,41 +428,7 @@ const PEER_RETRY_DELAY: Duration = Duration::from_secs(1);
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::sync::Arc;
-
-    use cmtp_spec::binding;
-
     use super::*;
-    use crate::Client;
-    use crate::ClientConfig;
-    use crate::Identity;
-    use crate::Trust;
-    use crate::quic::response_reader;
-    use crate::testing::{FakeNode, NODE, Sample};
-
-    #[tokio::test]
-    async fn follower_does_not_time_out_on_a_silent_older_node() {
-        // [EVT-4]
-        let node = FakeNode::listen(NODE, binding::ALPN);
-        let identity = Arc::new(Identity::ephemeral().unwrap());
-        let client = Client::new(ClientConfig::new(identity)).unwrap();
-        let channel = Channel::new(client, "127.0.0.1", node.address().port(), Trust::FirstUse);
-        let (connected, (peer, _control)) = tokio::join!(channel.connect(), node.greet());
-        connected.unwrap();
-        let mut events =
-            Events::new(channel.clone(), Fqmn::parse("0xE:quiet").unwrap(), Beginning::Now);
-        let timeout = response_reader::response_timeout(
-            &channel.prepare(events.request().unwrap()).await.unwrap(),
-        );
-        let late = async {
-            let request = peer.request().await;
-            tokio::time::sleep(timeout + Duration::from_secs(1)).await;
-            let status = Status::FORBIDDEN;
-            request.answer(&Sample { status, refused: true, ..peer.answer() }).await;
-        };
-        let (next, ()) = tokio::join!(events.next(), late);
-        assert!(matches!(next, Err(EventsError::Refused(_))), "{next:?}");
-    }
 
     #[test]
     fn parses_event_lines() {

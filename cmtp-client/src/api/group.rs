@@ -84,7 +84,7 @@ impl Group {
     /// claims.
     ///
     /// If the member then leaves without reporting an outcome, the next delivery has `abandoned` in
-    /// [`Event::json`](crate::Event::json). Older nodes reject this with 400.
+    /// [`Event::json`](crate::Event::json).
     ///
     /// # Errors
     /// As [`Group::ack`].
@@ -109,7 +109,6 @@ impl Group {
     /// Deletes the group's progress and dead letters. The channel keeps its events.
     ///
     /// The node responds with 412 if the group has members, and with 404 if there is no such group.
-    /// Older nodes reject this with 400.
     ///
     /// # Errors
     /// As [`Group::ack`].

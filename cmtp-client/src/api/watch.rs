@@ -23,8 +23,7 @@ use crate::api::watch::live_keys::LiveKeys;
 /// It yields the existing keys, then [`Watched::CaughtUp`], then each change once and in order.
 ///
 /// A key that is erased or reaches the end of its `ttl` is reported as [`Watched::Delete`], once
-/// the node confirms that it is gone. Older nodes report no erasures, and a `ttl` only for the keys
-/// of the first list. If the node is restored from a backup, the watch fails with
+/// the node confirms that it is gone. If the node is restored from a backup, the watch fails with
 /// [`EventsError::Diverged`]; start a new one.
 ///
 /// ```no_run

@@ -159,7 +159,7 @@ impl Streaming {
     }
 
     /// Asks the node to end a streamed response. Unlike after a drop, the final seal still arrives,
-    /// so continue to read. Older nodes ignore this, and close the connection after 16 calls.
+    /// so continue to read.
     pub fn stop(&self) {
         self.reader.stop();
     }

@@ -29,7 +29,6 @@ pub type Part = (String, Bytes);
 pub struct Export {
     format: ExportFormat,
     statement: Statement,
-    is_short: bool,
     parts: Vec<Part>,
     entry: Entry,
     index: u64,
@@ -92,14 +91,7 @@ impl Export {
         let ((inclusion, entry), node) = logged.ok_or(ExportError::NotLogged)?;
         let (statement, mut parts) = statement::describe(exchange, node, &inclusion, &stored);
         parts.push((PROOF.to_owned(), stored));
-        Ok(Self { format, statement, is_short: false, parts, entry, index: inclusion.index })
-    }
-
-    /// [EXP-7] Makes [`Export::statement`] return the form that callers of an earlier release accept.
-    #[must_use]
-    pub const fn shortened(mut self) -> Self {
-        self.is_short = true;
-        self
+        Ok(Self { format, statement, parts, entry, index: inclusion.index })
     }
 
     /// Returns the exchange's index in the log, and its entry.
@@ -114,7 +106,7 @@ impl Export {
 
     /// Returns the text of the statement.
     pub fn statement(&self) -> String {
-        format!("{:#}\n", if self.is_short { &self.statement.short } else { &self.statement.full })
+        format!("{:#}\n", self.statement.full)
     }
 
     /// Returns the bytes that `signer` signs for `statement`, at `time` in seconds since 1970.

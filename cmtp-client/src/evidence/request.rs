@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::log::LogProof;
-use cmtp_codec::{Digest, Field, Fqmn, KeyList, PublicKey, Receipt, Seal, Verified};
+use cmtp_codec::{Digest, Fqmn, KeyList, PublicKey, Receipt, Seal, Verified};
 use cmtp_spec::{Status, binding};
 use cmtp_view::printable;
 use serde_json::{Value, json};
@@ -125,12 +125,7 @@ impl ProofRequest {
         let response = match self.body {
             // A signer that has failed needs its operator, so a retry would only delay the error.
             Some(message) => {
-                // [EXP-7]
-                let mut request = Request::new(target).body(message);
-                if let Ok(full_form) = Field::new(binding::EXPORT_STATEMENT, "1") {
-                    request = request.field(full_form);
-                }
-                let request = channel.prepare(request).await?;
+                let request = channel.prepare(Request::new(target).body(message)).await?;
                 channel.send_until_answered(&request, EXPORT_TIMEOUT).await?
             }
             None => channel.call(Request::new(target)).await?,
@@ -138,10 +133,6 @@ impl ProofRequest {
         let detail = response.detail().unwrap_or_default();
         match response.status() {
             Status::OK => Ok(response.body().unwrap_or_default()),
-            // All requests of this type have valid arguments.
-            Status::BAD_REQUEST if detail.starts_with("arguments:") => {
-                Err(rejected(Status::NOT_IMPLEMENTED, EARLIER_RELEASE.to_owned(), None))
-            }
             status => Err(rejected(status, printable(detail), response.retry_after())),
         }
     }
@@ -178,4 +169,3 @@ pub enum ProofRequestError {
 
 /// Exceeds the time that a node gives its signer and its authority together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(60);
-const EARLIER_RELEASE: &str = "its release has no timestamps or exports";

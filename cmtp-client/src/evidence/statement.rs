@@ -14,7 +14,7 @@ pub(super) const PROOF: &str = "proof.cmtp";
 #[derive(Clone, Debug)]
 pub(super) struct Statement {
     pub(super) full: Value,
-    /// [EXP-7] The form that earlier callers expect. They accept any caveats, but no other member.
+    /// [EXP-7] The form that a saved export may have.
     pub(super) short: Value,
 }
 

@@ -28,9 +28,7 @@ pub enum HttpsError {
     #[error("the response ended early: {0}")]
     Lost(String),
     /// The response has this status, and no proof.
-    #[error(
-        "the response has the status {0} and no proof; a proxy, a cache or an older node has sent it"
-    )]
+    #[error("the response has the status {0} and no proof; a proxy or a cache has sent it")]
     NoProof(u16),
     /// The listener reports this error, after which the API may have got the request.
     #[error("the node reports an error, with no proof: {0}")]

@@ -416,8 +416,7 @@ pub(super) async fn read_whole(
 
 /// Some firewalls reject a request without one.
 pub(super) const USER_AGENT: &str = concat!("cmtp/", env!("CARGO_PKG_VERSION"));
-const NO_LISTENER: &str = "this server does not send proofs over HTTPS; check the address, or ask the node's operator \
-                           to upgrade. An older node and a shared door send only links";
+const NO_LISTENER: &str = "this server does not send proofs over HTTPS; check the address. A shared door sends only links";
 pub(super) const OUTDATED: &str = "the node has gone back to an older key list, as after a restore from a snapshot; \
                                    ask its operator to run `cmtpd keys rotate --now`";
 const API_KEY_PREFIX: &str = "cmtp_";

@@ -346,7 +346,7 @@ mod tests {
         let fresh = write.prepare(&identity(), signing_key(NODE).public(), clock::now()).unwrap();
         let restored = PreparedRequest::from_bytes(fresh.to_bytes(), &identity()).unwrap();
         let statuses = [Status::TOO_LATE, Status::ID_OUTSIDE_WINDOW];
-        // Respond like an older node.
+        // Respond like a node that does not know of the first attempt.
         let script = async {
             let (peer, control) = node.greet().await;
             for status in statuses.into_iter().flat_map(|status| [status; 2]) {

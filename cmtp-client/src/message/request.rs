@@ -100,8 +100,8 @@ impl Request {
     /// Sets the secret headers for an HTTP service. They are sent with the request, but only their
     /// names are signed and stored. The response's secret headers then travel the same way.
     ///
-    /// An older node drops them silently, so use this only for a route that the node lists
-    /// (`[SES-22]`). [`PreparedRequest::to_bytes`] omits them.
+    /// Use this only for a route that takes them (`[SES-22]`).
+    /// [`PreparedRequest::to_bytes`] omits them.
     #[must_use]
     pub fn secrets(mut self, secrets: Secrets) -> Self {
         let field = secrets.field();

@@ -239,7 +239,7 @@ impl<'a> ResponseView<'a> {
     }
 
     pub(crate) fn remedy(self) -> Option<&'a str> {
-        // [IDM-10] Older nodes say `new-id` even if they executed an earlier attempt.
+        // [IDM-10] A rejection says nothing about an earlier attempt, whatever its remedy.
         self.status_details().remedy().map(|remedy| {
             let is_unsafe = remedy == remedies::NEW_ID.0 && self.hides_earlier_attempt();
             if is_unsafe { remedies::LOOK_BEFORE_RETRY.0 } else { remedy }

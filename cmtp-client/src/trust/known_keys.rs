@@ -49,8 +49,6 @@ impl KnownKeys {
         }
         known.retain(|it| !covers(keys, it));
         known.push(Arc::new(keys.clone()));
-        // Earlier releases use the last line of each node.
-        known.sort_by_key(|list| (list.root, list.number));
         let text: String =
             known.iter().map(|list| HEXLOWER.encode(&list.to_bytes()) + "\n").collect();
         write_whole(&self.0.file(FILE), text.as_bytes(), Existing::Replace)

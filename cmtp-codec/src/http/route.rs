@@ -9,7 +9,7 @@ use crate::pattern::Pattern;
 
 /// A route to a service outside the node.
 ///
-/// A reader ignores members that it does not know. A member that older nodes omit needs a default.
+/// A reader ignores members that it does not know. A new member needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RouteDescription {
@@ -17,7 +17,7 @@ pub struct RouteDescription {
     pub target: String,
     /// Whether the service speaks HTTP, or the route is an API.
     pub http: bool,
-    /// Whether the service is a plain NATS service that takes secret headers. Older nodes do not say.
+    /// Whether the service is a plain NATS service that takes secret headers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plain_nats: bool,
     /// The headers that pass in addition to the default ones.
@@ -73,7 +73,7 @@ pub struct ApiDescription {
     /// Whether the node needs the address of a shared door's client.
     #[serde(default)]
     pub address: bool,
-    /// Whether STOP cancels a write. Older nodes do not say.
+    /// Whether STOP cancels a write. It is unknown for the API of a peer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancel: Option<bool>,
     /// Whether the API decides on requests from other sites' pages.
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptions_of_older_and_newer_nodes_are_read() {
+    fn missing_and_unknown_members_are_tolerated() {
         let api = ApiDescription { name: "shop".to_owned(), ..ApiDescription::default() };
         let expected = RouteDescription {
             target: "0xS:shop".to_owned(),

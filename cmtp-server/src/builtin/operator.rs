@@ -40,9 +40,8 @@ pub struct NodeStatus {
     /// The peers, in the order of their names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<PeerStatus>,
-    /// The settings in force, or `None` from a node of an earlier release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settings: Option<ActiveSettings>,
+    /// The settings in force.
+    pub settings: ActiveSettings,
 }
 
 /// The settings of a running node, against which a command can check its changes.

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
 use crate::service::{Call, Reply, Service, arguments};
-use crate::storage::cluster::{Consensus, TEAM_LEVEL};
+use crate::storage::cluster::Consensus;
 
 /// The service behind `0xI:team`, `0xIW:team` and `0xIW:session:join`.
 #[derive(Clone)]
@@ -116,12 +116,8 @@ impl TeamService {
 
     async fn change(self, request: Request) -> Result<Changed, Refusal> {
         let _in_order = self.changing.lock().await;
-        // [TEM-8] A machine with an older release would ignore the change, even a removal.
-        let status = self.cluster.as_ref().map(|cluster| cluster.status());
-        if status.is_some_and(|it| it.level < TEAM_LEVEL && it.members.len() > 1) {
-            return Err(conflict(
-                "teams need a newer format of the cluster; run `cmtpd cluster upgrade` first",
-            ));
+        if let Some(cluster) = &self.cluster {
+            cluster.status().check_level().map_err(|error| conflict(error.to_string()))?;
         }
         let (key, now) = (request.key(), clock::now_seconds());
         let change = self.sessions.with_team(|team| request.check(team, now))?;

@@ -67,12 +67,7 @@ impl MemberState {
         }
         let leader = Peer { id: leader.id, address: leader.address, key: leader.key };
         let request = Control::Leader(LeaderCommand::ChangeAddress(change));
-        match self.ask::<Option<bool>>(&leader, &request, CHANGE_TIMEOUT).await {
-            Err(error) if error.to_string().starts_with(UNKNOWN_COMMAND) => {
-                Err(io::Error::other(OLD_LEADER))
-            }
-            sent => sent.map(drop),
-        }
+        self.ask::<Option<bool>>(&leader, &request, CHANGE_TIMEOUT).await.map(drop)
     }
 
     /// Returns the status of the first other member that names a leader.
@@ -143,9 +138,6 @@ impl MemberState {
 
 const NO_LEADER: &str = "no leader is known; change one address at a time, while the other voters \
                          are a majority";
-/// The start of an older release's error.
-const UNKNOWN_COMMAND: &str = "unknown variant";
-const OLD_LEADER: &str = "the leader's release cannot change addresses; upgrade the leader";
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Longer than an attempt to connect.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

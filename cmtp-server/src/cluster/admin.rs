@@ -97,7 +97,7 @@ impl Admin {
     pub async fn remove(&self, id: u64) -> Result<(), ClusterError> {
         let remove = async || self.command::<bool>(LeaderCommand::Remove(id)).await.map(drop);
         match remove().await {
-            // A leader of any release gives this error only after all other checks have passed.
+            // A leader gives this error only after all other checks have passed.
             Err(error) if error.to_string() == MembershipError::Leader(id).to_string() => {
                 self.transfer(None).await?;
                 remove().await
@@ -176,10 +176,11 @@ impl Admin {
     /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
     /// the members that could not be asked.
     pub async fn apply(&self, Plan { current, new }: Plan) -> Result<Vec<u64>, ClusterError> {
-        // [CLU-31] An older leader would ignore the peers, and report success.
-        if new.peers.is_some() && !self.status().await?.allows_peers() {
-            return Err(ClusterError::PeersNeedUpgrade);
-        }
+        self.status()
+            .await?
+            .check_level()
+            .map_err(io::Error::other)
+            .map_err(ClusterError::Request)?;
         let mut unasked = Vec::new();
         for (id, result) in self.ask_all::<()>(&Control::CheckSettings(new.clone())).await? {
             match result {

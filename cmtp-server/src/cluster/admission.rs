@@ -12,7 +12,7 @@ use crate::cluster::leadership::Leadership;
 use crate::cluster::member::MemberState;
 use crate::listeners::monitoring::Pages;
 use crate::storage::cluster::message::decode;
-use crate::storage::cluster::{Epoch, Role};
+use crate::storage::cluster::{Epoch, LEVEL, Role};
 
 impl MemberState {
     /// Responds to a stranger with `key`, who proves either the join secret or an invitation.
@@ -47,8 +47,7 @@ impl MemberState {
         if self.consensus.members().len() == 1 {
             epoch.upgrade().await.map_err(io::Error::other)?;
         }
-        // An older release would index the journal without the entries that it does not know.
-        if level < self.consensus.status().level {
+        if level < LEVEL {
             return Err(io::Error::other(
                 "this release is too old for the cluster; install the one that the members run",
             ));

@@ -95,7 +95,7 @@ impl MemberState {
             peers.retain(|peer| peer.id != self.own.id);
             let responses: FuturesUnordered<_> =
                 peers.iter().map(|peer| timeout(ROUND, self.has_last_entry_of(peer))).collect();
-            // A member may be down or of an older release.
+            // A member may be down.
             if responses.any(|it| std::future::ready(matches!(it, Ok(Ok(true))))).await
                 && is_unknown()
             {

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::cluster::address_change::AddressChange;
-use crate::cluster::error::ClusterError;
 use crate::cluster::identity::MemberAddress;
 use crate::cluster::invitation::{JoinRequest, Welcome};
 use crate::cluster::leadership::Leadership;
@@ -27,7 +26,7 @@ use crate::node::keys::CHECKPOINT_WAIT;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
-use crate::storage::cluster::{MemberId, NATS_LEVEL, PRUNING_LEVEL, Peer};
+use crate::storage::cluster::{MemberId, Peer};
 
 /// A control request. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -192,22 +191,6 @@ impl MemberState {
             LeaderCommand::Upgrade => json!(epoch.upgrade().await.map_err(io::Error::other)?),
             LeaderCommand::Settings => json!(self.standby.settings().map_err(io::Error::other)?),
             LeaderCommand::Apply { settings, replaces } => {
-                // [CLU-31] An older member would leave forwarded writes out of its index.
-                if settings.peers.is_some() && !self.consensus.status().allows_peers() {
-                    return Err(io::Error::other(ClusterError::PeersNeedUpgrade));
-                }
-                // [NAT-35] An older member could not lead, and one that is down has not been asked.
-                let config =
-                    self.standby.local.with_shared(&settings.config).map_err(io::Error::other)?;
-                if config.needs_nats_level() && !self.consensus.status().allows(NATS_LEVEL) {
-                    return Err(io::Error::other(NATS_NEEDS_UPGRADE));
-                }
-                // [PRU-10] Nor could it catch up with a pruned journal.
-                if config.retention_log_age.is_some()
-                    && !self.consensus.status().allows(PRUNING_LEVEL)
-                {
-                    return Err(io::Error::other(PRUNING_NEEDS_UPGRADE));
-                }
                 let before = node.pipeline().live();
                 let is_applied = node
                     .apply(&self.standby, &settings, &replaces)
@@ -254,7 +237,7 @@ impl MemberState {
             |it: &Arc<Leadership>| it.invitations.lock().redeem(exporter, &request.proof);
         let leadership =
             self.leading().filter(is_invited).ok_or_else(|| io::Error::other(NOT_INVITED))?;
-        self.check_joiner_level(&leadership.epoch, request.level.unwrap_or(1)).await?;
+        self.check_joiner_level(&leadership.epoch, request.level).await?;
         let (id, origin) =
             leadership.epoch.add(address.clone(), key).await.map_err(io::Error::other)?;
         tracing::info!(member = id, address, "added a member");
@@ -266,5 +249,3 @@ const NOT_INVITED: &str = "the invitation is no longer valid: it was used or is 
                            leader or the members have changed; run `cmtpd cluster invite` again";
 const NO_SUCCESSOR: &str = "no such voter is reachable and fit to lead; see `cmtpd cluster status`";
 const APPLY_WAIT: Duration = Duration::from_secs(5);
-const PRUNING_NEEDS_UPGRADE: &str = "retention.log-age needs a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first";
-const NATS_NEEDS_UPGRADE: &str = "a NATS route with `api`, `refusals` or capitals in `headers` needs a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first";

@@ -100,11 +100,6 @@ pub enum ClusterError {
         /// The cause.
         source: io::Error,
     },
-    /// The cluster's format level is too low for peers.
-    #[error(
-        "peers need a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first"
-    )]
-    PeersNeedUpgrade,
     /// Another command changed the same thing in the meantime.
     #[error(
         "the cluster's {0} changed in the meantime, so nothing was done; run the command again"

@@ -26,8 +26,8 @@ pub(super) struct JoinRequest {
     pub(super) address: String,
     /// The HMAC of the connection's exporter under the invitation's secret.
     pub(super) proof: Vec<u8>,
-    /// The highest format level that the joiner supports. Releases of level 1 omit it.
-    pub(super) level: Option<u32>,
+    /// The highest format level that the joiner supports.
+    pub(super) level: u32,
 }
 
 /// The response to a [`JoinRequest`].

@@ -202,12 +202,7 @@ impl Joiner {
             secret.verify(Direction::Response, &exporter, &response.secret_proof)?;
             Ok(response)
         });
-        verified.map_err(|error| match printable(&error) {
-            text if text.starts_with(UNKNOWN_REQUEST) => {
-                format!("{address} runs a release without join secrets; upgrade it")
-            }
-            text => format!("{address} rejected the request: {text}"),
-        })
+        verified.map_err(|error| format!("{address} rejected the request: {}", printable(&error)))
     }
 }
 
@@ -244,8 +239,6 @@ fn printable(error: &io::Error) -> String {
 }
 
 const WAITING: &str = "waiting to join the cluster";
-/// The start of an older release's error. It takes every request for one with an invitation.
-const UNKNOWN_REQUEST: &str = "missing field `address`";
 /// Length of an error from another machine, in characters.
 const ERROR_MAX: usize = 400;
 const RETRY_DELAY: Duration = Duration::from_millis(500);

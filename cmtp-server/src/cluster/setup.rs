@@ -95,7 +95,7 @@ async fn request_welcome(
             &JoinRequest {
                 address: address.public.clone(),
                 proof: invitation.prove(exporter),
-                level: Some(LEVEL),
+                level: LEVEL,
             },
             &[],
         )

@@ -114,15 +114,6 @@ impl Config {
     fn nats_apis(&self) -> impl Iterator<Item = &ApiName> {
         self.routes.iter().filter(|it| it.subject().is_some()).filter_map(RouteConfig::api)
     }
-
-    /// [NAT-35] Returns whether a cluster's member below format level 5 would reject these settings.
-    pub(crate) fn needs_nats_level(&self) -> bool {
-        let is_newer = |route: &RouteConfig| {
-            matches!(route.service(), Destination::PlainNats(_))
-                || route.headers != route.lower_case_headers()
-        };
-        self.routes.iter().any(is_newer)
-    }
 }
 
 /// Checks the keys of an API on NATS.
@@ -183,7 +174,7 @@ mod tests {
             let config = Config::from_toml(&format!("[[route]]\n{keys}")).unwrap();
             let again = Config::from_toml(&config.to_toml()).unwrap();
             assert_eq!(again.routes[0].to, config.routes[0].to);
-            assert!(again.needs_nats_level(), "{keys}");
+            assert_eq!(again.routes[0].headers, config.routes[0].headers);
         }
     }
 

@@ -49,7 +49,6 @@ impl TimestampTable {
     pub(super) fn of(settings: &TimestampSettings) -> Self {
         let url = settings.tsa.to_string().replace("…@", "");
         let millis = |time: Duration| u64::try_from(time.as_millis()).ok();
-        // An earlier release can read a table without the gap.
         let gap_ms = millis(settings.gap).filter(|it| *it > 0);
         Self { url, interval_ms: millis(settings.interval), gap_ms }
     }

@@ -84,9 +84,6 @@ pub(super) fn block_problem(
     let blocks = standing.digest_of_users()?.to_string();
     let name = &listed.name;
     match report.filter(|it| !it.is_outdated(listed.size())) {
-        Some(report) if report.silence.is_none() => Some(format!(
-            "{name} has an older release, which does not block the fleet's users; upgrade it"
-        )),
         // It reads the order before it serves again.
         Some(report) if report.stopped_at.is_some() || report.blocks == Some(blocks) => None,
         _ => Some(format!("{name} has not confirmed the list of blocked users")),

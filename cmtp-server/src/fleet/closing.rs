@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cmtp_codec::Digest;
-use cmtp_codec::fleet::{NodeState, Roster};
+use cmtp_codec::fleet::Roster;
 
 use crate::clock::micros;
 use crate::fleet::outcome::Outcome;
@@ -35,7 +35,7 @@ impl Fleet {
             if !lines.is_empty() {
                 let outcome = Outcome { closing: lines.clone(), ..outcome.clone() };
                 self.write_state(key, Outcome::OBJECT, &outcome)?;
-                // [FLT-21] The first run after a loss has had no outcome so far.
+                // [FLT-21] A stored roster may have an erasure and no standing order.
                 self.start_record_of_erasures(roster)?;
             }
             self.close_erasures(roster, &done, now)?;
@@ -81,22 +81,10 @@ impl Fleet {
         self.list_standing_order(roster, standing)
     }
 
-    /// [FLT-21] Gives a roster with an erasure a standing order, once the job and every active node can read one.
+    /// [FLT-21] Gives a roster with an erasure a standing order.
     pub(super) fn start_record_of_erasures(&self, roster: &mut Roster) -> Result<(), FleetError> {
         if roster.erasures.is_empty() || StandingOrder::id_in(roster).is_some() {
             return Ok(());
-        }
-        if !self.read_state::<Outcome>(Outcome::OBJECT)?.records_erasures {
-            return Ok(());
-        }
-        for listed in roster.nodes.iter().filter(|it| it.state == NodeState::Active) {
-            if self
-                .report_object(&listed.did)?
-                .report()
-                .is_none_or(|it| it.report.silence.is_none())
-            {
-                return Ok(());
-            }
         }
         self.list_standing_order(roster, StandingOrder::default())
     }

@@ -116,7 +116,7 @@ impl Fleet {
             searched: Vec::new(),
             ends: Vec::new(),
         };
-        // Older releases understand an order with only a user.
+        // An order with only a user needs no search of the content.
         if others != Filter::default() {
             order.user = None;
             order.filter = Some(OrderFilter::of(filter).ok_or(FleetError::Filter)?);
@@ -253,11 +253,6 @@ impl Fleet {
             if !is_current {
                 plan.warnings.push(format!(
                     "{name} may have calls that the archive and this list lack, and would erase those too; see `cmtpd fleet status`"
-                ));
-            }
-            if order.filter.is_some() && report.is_some_and(|it| it.report.silence.is_none()) {
-                plan.warnings.push(format!(
-                    "{name} has an older release, which erases only by --user; this erasure stays open until you upgrade it"
                 ));
             }
         }

@@ -111,7 +111,7 @@ impl Fleet {
             Ok(result)
         })?;
         let roster = self.roster()?;
-        let mut outcome = Outcome { problems, records_erasures: true, ..self.outcome(&roster)? };
+        let mut outcome = Outcome { problems, ..self.outcome(&roster)? };
         let pace = StandingOrder::read(&self.archive, &roster)?.silence;
         // [RET-6] One wrong clock must not destroy anything.
         let now = clock::now().min(storage_time);
@@ -213,10 +213,6 @@ fn certify(
         return Err(format!(
             "another node has its name; if that one has lost its volume, run: cmtpd fleet retire {name}"
         ));
-    }
-    // [FLT-17] It would serve blocked users.
-    if report.silence.is_none() && StandingOrder::id_in(roster).is_some() {
-        return Err("it has an older release, which does not know this fleet's blocks, silence and closed erasures; upgrade it".to_owned());
     }
     let url = format!("http://{}/log/{}/checkpoint", address.0.replace(NAME, name), report.log);
     let options = HttpClientOptions {

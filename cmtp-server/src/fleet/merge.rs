@@ -96,7 +96,7 @@ impl Fleet {
             rosters.all().map(|it| &**it).filter(|it| StandingOrder::id_in(it).is_some());
         let sources =
             Vec::from_iter([newest].into_iter().chain(later_than(newest, rosters)).chain(recorded));
-        // The job of an older release records a closed erasure only there.
+        // An erasure that was closed without a standing order is recorded only there.
         let outcome: Outcome = self.read_state(Outcome::OBJECT)?;
         let mut open = Vec::new();
         for source in sources {

@@ -17,9 +17,6 @@ pub(super) struct Outcome {
     /// The erasures that it was about to close. Nodes forget an erasure's notices once it is closed.
     #[serde(default)]
     pub(super) closing: Vec<ErasureLine>,
-    /// [FLT-21] Whether the job records closed erasures. That of an older release omits this.
-    #[serde(default)]
-    pub(super) records_erasures: bool,
 }
 
 impl Outcome {

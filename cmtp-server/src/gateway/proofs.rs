@@ -143,7 +143,7 @@ pub(crate) struct Proof {
 }
 
 impl Proof {
-    /// [STO-12] Makes the key list the first frame of a partial proof. Earlier verifiers reject that.
+    /// [STO-12] Makes the key list the first frame of a partial proof.
     fn insert_keys(&mut self) {
         let Some((keys, (header, frames))) =
             self.keys.take().zip(self.start.split_at_checked(StoredHeader::LENGTH))
@@ -363,7 +363,7 @@ pub(crate) fn not_yours() -> Problem {
 
 pub(crate) fn incomplete() -> Problem {
     let detail = "the response has not ended, or it ended without a final seal; try again later, or add \
-                  ?partial=keys for the part that is sealed, or ?partial for an earlier release of cmtp";
+                  ?partial=keys for the part that is sealed";
     Problem::new(StatusCode::CONFLICT, detail)
 }
 

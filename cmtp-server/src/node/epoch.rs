@@ -51,7 +51,7 @@ pub(crate) struct Standby {
 pub(crate) struct SharedSettings {
     pub(crate) config: String,
     pub(crate) policy: Vec<u8>,
-    /// `None` if there are no peers. The settings then look as they do to older releases.
+    /// `None` if there are no peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peers: Option<String>,
 }

@@ -103,7 +103,7 @@ impl Monitor {
             warnings: [self.warnings(), notices].concat(),
             metrics: self.metrics_text(),
             peers: self.peers(),
-            settings: Some(self.settings()),
+            settings: self.settings(),
         }
     }
 

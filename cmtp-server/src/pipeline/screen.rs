@@ -217,7 +217,7 @@ fn plain_mcp_call(route: &Route, origin: &Layer) -> Option<Refusal> {
         Some(method) => matches!(method, "POST" | "DELETE"),
         None => is_write(),
     };
-    let detail = "each call to this MCP endpoint has a path of its own; send it through the HTTPS listener, or upgrade the door";
+    let detail = "each call to this MCP endpoint has a path of its own; send it through the HTTPS listener or a door";
     (is_call && origin.literal(binding::HTTP_PATH) == Some(endpoint.as_str()))
         .then(|| Refusal::bad_request(detail))
 }

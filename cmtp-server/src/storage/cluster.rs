@@ -55,11 +55,3 @@ pub(crate) use crate::storage::cluster::succession::BetterLeader;
 
 /// The highest format level of Raft entries and member messages that this release can apply.
 pub(crate) const LEVEL: u32 = 5;
-/// The format level from which every member applies `team` entries.
-pub(crate) const TEAM_LEVEL: u32 = 2;
-/// The format level from which every member applies `peers` entries and forwarded writes.
-const PEERS_LEVEL: u32 = 3;
-/// The format level from which the configuration may have an API on NATS.
-pub(crate) const NATS_LEVEL: u32 = 5;
-/// The format level from which members may prune their journals.
-pub(crate) const PRUNING_LEVEL: u32 = 5;

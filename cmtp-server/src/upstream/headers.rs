@@ -198,7 +198,7 @@ impl HeaderFilter {
 
     /// [HTP-12] Rejects secrets that would keep anything but credentials out of the evidence.
     fn check_secrets(&self, origin: &Layer, secrets: &Secrets) -> Result<(), Refusal> {
-        // [HTP-46] An older gateway does not know `not-secret`.
+        // [HTP-46] A gateway's list of routes may be from before a change of `not-secret`.
         if let Some((name, _)) = secrets.iter().find(|(name, _)| !self.looks_secret(name)) {
             return Err(bad(format!("the header {name} is not secret; send it as a field")));
         }

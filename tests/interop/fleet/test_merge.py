@@ -1,17 +1,9 @@
 """A fleet merges the copies of its roster, whichever of them has lost a fact."""
 
-import base64
 import itertools
-import json
-import re
-import sys
-from pathlib import Path
 
 from fleets import Fleet, short_silence
 from storage import until
-
-sys.path.append(str(Path(__file__).parents[3] / "cmtp-spec/vectors"))
-import ed25519
 
 
 class Merge(Fleet):
@@ -25,14 +17,6 @@ class Merge(Fleet):
                 self.storage.request("PUT", *item)
 
         return put_back
-
-    def report_as_older_release(self, node):
-        path = f"keys/{node.directory}/report"
-        key_list, _, text = self.storage.request("GET", path).split(b"\n")
-        text = json.dumps({**json.loads(text), "silence": None}).encode()
-        seed = bytes.fromhex(re.search(r"^layer (\w+)", (node.data / "online.keys").read_text(), re.MULTILINE)[1])
-        self.storage.request("PUT", path, b"\n".join([key_list, base64.b64encode(ed25519.sign(seed, "fleet-report", text)), text]))
-        self.assertEqual(self.status()["nodes"][0]["state"], "stopped")
 
     def run_job_beyond(self, number):
         while self.status()["roster"] <= number:
@@ -153,20 +137,6 @@ class Merge(Fleet):
         self.wait_for_problems()
         self.assertEqual(self.stored(late, "private"), 0)
 
-    def test_an_older_releases_report_undoes_no_block(self):
-        # [FLT-18]
-        [node] = self.start(1)
-        node.stop()
-        self.report_as_older_release(node)
-        put_back = self.snapshot("/")
-        node.start()
-        self.maintain()
-        self.fleet("block", "api_key/ada")
-        node.stop()
-        put_back()
-        self.certify(node.launch())
-        self.assertEqual((self.status()["blocked"], self.statuses(*self.start(1))), (1, [403, 200]))
-
     @short_silence
     def test_a_copy_that_arrives_during_a_run_starts_no_new_roster(self):
         # [FLT-18]
@@ -193,18 +163,6 @@ class Merge(Fleet):
         node.line.before = (rb"^GET \S*/fleet/orders/", self.maintain)
         self.assertEqual(self.fleet("status", environment=node.environment).stderr, "")
         self.assertEqual(self.erasure_orders(), [])
-
-    def test_no_record_starts_under_an_older_job(self):
-        # [FLT-21]
-        self.start(1)
-        roster = f"records/{self.prefix}/fleet/roster"
-        # An older job leaves no sign of the record there.
-        self.remove(f"keys/{self.prefix}/fleet/outcome")
-        self.erase_ada()
-        self.assertEqual(self.storage.request("GET", roster).count(b"\nerasure "), 1)
-        for _ in range(2):
-            self.maintain()
-        self.assertEqual(self.storage.request("GET", roster).count(b"\nerasure "), 3)
 
     def check_number_given_twice(self, is_higher, is_revoked):
         """A recovery lacks the second node. Its copy `is_higher` in number than the roster that it meets."""

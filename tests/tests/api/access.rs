@@ -69,7 +69,7 @@ async fn a_door_does_not_start_with_a_node_that_lists_no_routes() {
     let keys = KeyList::sign(&root, 1, [KeyUse::TLS, KeyUse::LAYER].map(listed).to_vec());
     let (node, home) = (ForgedNode::listen(root, keys), Home::new());
     for (listing, cause) in [
-        ("{\"targets\":[]}", "does not support API routes"),
+        ("{\"targets\":[]}", "no valid list of routes"),
         ("{\"targets\":[],\"routes\":[]}", "offers you no API shop"),
     ] {
         let mut door = home.command();

@@ -3,11 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use cmtp_client::evidence::{Export, ExportFormat};
 use cmtp_tests::authority::Authority;
 use cmtp_tests::{OutputExt, assert_has, python, root, stdout_of};
-use cmtp_view::Expectations;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::scene::Shop;
 use crate::api::client::Call;
@@ -125,7 +123,7 @@ fn the_commands_in_the_guide_reject_swapped_missing_and_added_files() {
 
 #[test]
 fn a_statement_has_the_method_the_query_and_the_headers_of_every_http_call() {
-    // [RCP-19] [EXP-7]
+    // [RCP-19]
     let shop = Shop::new(|it| it.export_table("bank"));
     let statement = |proof: &str| {
         shop.export(proof, "asice", "last.asice").succeeded();
@@ -142,19 +140,6 @@ fn a_statement_has_the_method_the_query_and_the_headers_of_every_http_call() {
     let predicate = statement(&proof);
     let facts = ["method", "path", "query", "api_status"].map(|name| &predicate[name]);
     assert_eq!(json!(facts), json!(["DELETE", "/accounts/7", "simulate=1", 200]));
-
-    // A caller of an earlier release gets the same facts as caveats.
-    let expected = Expectations::of_node(shop.node.did.parse().unwrap());
-    let stored = fs::read(shop.path("last/proof.cmtp")).unwrap();
-    let short =
-        Export::new(ExportFormat::Asice, stored.into(), &expected).unwrap().shortened().statement();
-    let short: Value = serde_json::from_str(&short).unwrap();
-    assert!(
-        ["method", "query", "headers", "api_status"]
-            .iter()
-            .all(|it| short["predicate"].get(it).is_none())
-    );
-    assert_has(&short["predicate"]["caveats"].to_string(), &["DELETE shop/accounts/7?simulate=1"]);
 
     let door = shop.door(&[]);
     let sent = Call::new("GET /report")

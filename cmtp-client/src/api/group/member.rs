@@ -121,8 +121,7 @@ impl Member {
         let request = Request::new(self.target.clone()).text_fields(self.fields.clone())?;
         let request = self.channel.address(request)?;
         let connection = self.channel.connect_within(request.span()).await?;
-        // Older nodes send nothing before the first event.
-        let lines = Lines::new(connection.open(request).await?.begins_within(Duration::MAX));
+        let lines = Lines::new(connection.open(request).await?);
         Ok((lines, SilenceTimer { connection, datagrams: 0, seconds: 0, check_at: Instant::now() }))
     }
 }

@@ -48,7 +48,7 @@ impl State {
         // The feed starts before the keys are read, so no change falls between the two.
         let changes = self.changes_from_now(key).await?.with_erasures();
         let mut listed = Vec::from_iter(self.own_row(key).await?);
-        // [EVT-10] Older nodes ignore the field.
+        // [EVT-10]
         let include = with_values.then(|| ("include", "values".to_owned()));
         let fields = [("verb", "list".to_owned())].into_iter().chain(include).collect();
         let mut pages = pin!(self.pages(key, fields));

@@ -128,13 +128,8 @@ impl RouteCache {
             if let Some((route, _)) = named().find(|(route, _)| route.door || !as_door) {
                 return Ok(Arc::clone(route));
             }
-            // Nodes learned gRPC and shared doors in the same release.
-            match named().next().and_then(|(route, _)| route.api.as_ref()) {
-                Some(api) if api.grpc => {
-                    return Err(RoutesError::NoDoor { name: name.to_string() });
-                }
-                Some(_) => return Err(RoutesError::Unsupported),
-                None => {}
+            if named().next().is_some() {
+                return Err(RoutesError::NoDoor { name: name.to_string() });
             }
             let mut offered: Vec<_> = apis().map(|(_, name)| printable(name)).collect();
             offered.sort_unstable();
@@ -218,8 +213,8 @@ pub enum RoutesError {
         /// The node's message.
         detail: String,
     },
-    /// The node is too old, and would ignore paths and secret headers.
-    #[error("the node does not support API routes; ask its operator to upgrade it")]
+    /// The response has no valid list of routes.
+    #[error("the node has sent no valid list of routes; check its address")]
     Unsupported,
     /// The node has no such API, or the caller may not use it.
     #[error(

@@ -147,7 +147,7 @@ fn passes(name: &str, route: Option<&Route>) -> bool {
         (Some(_), _) => true,
         _ if is_own || name.starts_with("http-") => false,
         (None, true) => is_listed || name.starts_with("content-") || HTTP_DEFAULTS.contains(&name),
-        // An older node would journal the credential.
+        // The node would journal the credential, because the route takes no secrets.
         (None, false) => is_listed && !is_secret(name, &[]),
     }
 }

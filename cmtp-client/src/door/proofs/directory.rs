@@ -115,7 +115,7 @@ impl Directory {
             usage.closed.add_found(found);
         }
         drop(usage);
-        // An earlier release removes only the proofs.
+        // The proof of an attachment may have been deleted by hand.
         for (id, metadata) in others {
             let age = metadata.modified().ok().and_then(|time| time.elapsed().ok());
             if age > Some(self.limits.age) && !self.path.join(ProofFile::name(id, true)).exists() {

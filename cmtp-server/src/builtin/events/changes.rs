@@ -14,7 +14,7 @@ use crate::access::recheck::CallerRights;
 use crate::builtin::events::changes::change::Write;
 use crate::builtin::events::changes::router::{Next, Router, Subscription, writes};
 use crate::builtin::events::lines::SEGMENT;
-use crate::builtin::events::position::{EventHistory, Times};
+use crate::builtin::events::position::EventHistory;
 use crate::builtin::events::recent::Recent;
 use crate::builtin::events::start_point::{FROM, StartPoint, time_of};
 use crate::builtin::names;
@@ -71,7 +71,7 @@ impl Feeds {
         let next = next.transpose()?.unwrap_or(durable);
         let times = |entry| match journal.base().is_pruned(entry) {
             true => Ok(None),
-            false => Ok(Some(Times { published: time_of(journal, entry)?, erased: None })),
+            false => Ok(Some(time_of(journal, entry)?)),
         };
         let history = EventHistory { journal, last: durable.saturating_sub(1), times: &times };
         let start = history.start(call.origin, next)?;

@@ -81,7 +81,7 @@ impl Channels {
         let next = from
             .map_or(Ok(last + 1), |from| self.store.resolve_start(&channel, last, from))?
             .max(1);
-        let times = |sequence| self.store.times(&channel, sequence);
+        let times = |sequence| self.store.time(&channel, sequence);
         let history = EventHistory { journal: self.store.journal(), last, times: &times };
         let start = history.start(call.origin, next)?;
         let (signal, account) = (self.store.watch(&channel), Arc::clone(budget.account()));

@@ -5,7 +5,7 @@ use crate::builtin::events::position::PREVIOUS;
 use crate::builtin::events::start_point::FROM;
 use crate::refusal::Refusal;
 use crate::service::Call;
-use crate::service::fields::{GROUP, VERB, number, text};
+use crate::service::fields::{GROUP, VERB, text};
 
 /// [EVT-9] Checks that the fields of a read fit its target and each other.
 pub(super) fn check(call: &Call<'_>) -> Result<(), Refusal> {
@@ -17,10 +17,7 @@ pub(super) fn check(call: &Call<'_>) -> Result<(), Refusal> {
     if !has(GROUP)? || has(VERB)? {
         return Ok(());
     }
-    // Clients of earlier releases send a number in `from` whenever a member reconnects, always with
-    // `at-once`.
-    let is_reconnect = has("at-once")? && number(call.origin, FROM).is_ok();
-    if has(PREVIOUS)? || has(FROM)? && !is_reconnect {
+    if has(PREVIOUS)? || has(FROM)? {
         return bad(
             "a member can't choose where its group starts; leave out from and previous, or move the group with the verb seek",
         );

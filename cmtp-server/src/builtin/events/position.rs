@@ -17,15 +17,8 @@ pub(super) struct EventHistory<'a> {
     pub(super) journal: &'a Follower,
     /// The newest number.
     pub(super) last: u64,
-    /// Looks up a number up to `last`. Returns `None` if its event has expired.
-    pub(super) times: &'a dyn Fn(u64) -> Result<Option<Times>, Refusal>,
-}
-
-/// The publication and erasure times of an event, in microseconds since 1970.
-#[derive(Clone, Copy)]
-pub(super) struct Times {
-    pub(super) published: u64,
-    pub(super) erased: Option<u64>,
+    /// Returns the time of a number up to `last`, in microseconds since 1970, or `None` if its event has expired.
+    pub(super) times: &'a dyn Fn(u64) -> Result<Option<u64>, Refusal>,
 }
 
 /// The fields of a serve layer that say where its stream starts.
@@ -50,7 +43,7 @@ impl EventHistory<'_> {
         }
         // [EVT-4] A follower that loses the stream before its first event resumes with these.
         let sequence = before.min(self.last);
-        let time = (self.times)(sequence)?.and_then(|times| text_of(times.published));
+        let time = (self.times)(sequence)?.and_then(text_of);
         let previous = time.map_or_else(|| sequence.to_string(), |it| format!("{sequence} {it}"));
         let first =
             text(origin, FROM)?.is_none().then(|| Field::number(FieldIndex::SEQUENCE, next));
@@ -62,12 +55,11 @@ impl EventHistory<'_> {
         if sequence > self.last {
             return Err(self.lacks(sequence));
         }
-        let Some((seen, times)) = time.zip((self.times)(sequence)?) else { return Ok(()) };
-        // Earlier releases sent an erased event with the time of its erasure.
-        if seen == times.published || Some(seen) == times.erased {
+        let Some((seen, published)) = time.zip((self.times)(sequence)?) else { return Ok(()) };
+        if seen == published {
             return Ok(());
         }
-        let [ours, seen] = [times.published, seen].map(|it| text_of(it).unwrap_or_default());
+        let [ours, seen] = [published, seen].map(|it| text_of(it).unwrap_or_default());
         Err(diverged(&format!("number {sequence} has the time {ours}, not {seen}")))
     }
 

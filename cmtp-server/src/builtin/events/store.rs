@@ -7,7 +7,6 @@ use cmtp_codec::journal::{Erasure, Record};
 use tokio::sync::watch;
 
 use crate::builtin::events::lines::{Event, Lines};
-use crate::builtin::events::position::Times;
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{self, StartPoint};
 use crate::builtin::state::Rows;
@@ -95,8 +94,8 @@ impl EventStore {
     ) -> Result<u64, Refusal> {
         let (view, rows) = (View::durable(self.rows.index()), events(channel));
         from.number(self.expired(&view, channel)? + 1..last + 1, |sequence| {
-            if let Some(times) = self.times(channel, sequence)? {
-                return Ok(times.published);
+            if let Some(time) = self.time(channel, sequence)? {
+                return Ok(time);
             }
             // An event that left no trace counts with the time of the next one.
             let from = [&rows[..], &sequence.to_be_bytes()].concat();
@@ -106,14 +105,13 @@ impl EventStore {
         })
     }
 
-    /// Returns the times of an event, or `None` if it has expired or does not exist.
-    pub(super) fn times(&self, channel: &str, sequence: u64) -> Result<Option<Times>, Refusal> {
+    /// Returns the time of an event's publication, or `None` if it has expired or does not exist.
+    pub(super) fn time(&self, channel: &str, sequence: u64) -> Result<Option<u64>, Refusal> {
         let view = View::durable(self.rows.index());
-        let time_of = |entry| start_point::time_of(&self.journal, entry);
         let row =
             view.first_with_prefix(&[&events(channel)[..], &sequence.to_be_bytes()].concat())?;
         if let Some((_, Some(entry), _)) = row {
-            return Ok(Some(Times { published: time_of(entry)?, erased: None }));
+            return Ok(Some(start_point::time_of(&self.journal, entry)?));
         }
         let Some(note) = self.rows.erasure(&view, &erased_key(channel), sequence)? else {
             return Ok(None);
@@ -123,10 +121,7 @@ impl EventStore {
         if first.is_some_and(|it| self.journal.base().is_pruned(it)) {
             return Ok(None);
         }
-        Ok(Some(Times {
-            published: published_at(&self.journal, &note)?,
-            erased: Some(note.entry.time),
-        }))
+        Ok(Some(published_at(&self.journal, &note)?))
     }
 
     /// Returns up to `max` consecutive events, starting with the first one at or after `next`.

@@ -34,13 +34,6 @@ pub(crate) struct Exporter {
     trouble: Mutex<Option<String>>,
 }
 
-/// [EXP-7] The form of a statement that the caller accepts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StatementForm {
-    Full,
-    Short,
-}
-
 /// The exports of each caller in one minute.
 struct Counts {
     since: Instant,
@@ -72,7 +65,6 @@ impl Exporter {
     pub(crate) async fn sign(
         &self,
         format: ExportFormat,
-        form: StatementForm,
         stored: Bytes,
         caller: &str,
     ) -> Result<(Export, SignedStatement), Refusal> {
@@ -95,7 +87,6 @@ impl Exporter {
             verifying.await.map_err(|_panicked| Refusal::internal("cannot verify the message"))?;
         // [EXP-1] A node MUST NOT sign unless the message is authentic, and its own log has the entry.
         let export = export.map_err(|error| Refusal::new(Status(422), error.to_string()))?;
-        let export = if form == StatementForm::Short { export.shortened() } else { export };
         let (index, entry) = export.entry();
         self.log.check_logged(index, &entry).await?;
         let result = self.sign_checked(settings, export, deadline).await;

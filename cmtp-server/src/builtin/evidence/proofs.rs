@@ -8,12 +8,12 @@ use bytes::Bytes;
 use cmtp_client::evidence::{ExportFormat, TsaQueue};
 use cmtp_codec::Digest;
 use cmtp_codec::stamp::StampFile;
-use cmtp_spec::{Status, binding};
+use cmtp_spec::Status;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use crate::builtin::evidence::export::{Exporter, StatementForm};
+use crate::builtin::evidence::export::Exporter;
 use crate::builtin::evidence::log::{LogService, read_args};
 use crate::config::{Config, TimestampSettings};
 use crate::refusal::Refusal;
@@ -59,12 +59,9 @@ impl Proofs {
     ) -> Result<Vec<u8>, Refusal> {
         match Wanted::in_args(Some(args)) {
             Some(Wanted::Stamp { seal, index }) => self.stamp_file(seal, index).await,
-            Some(Wanted::Export(format)) => Ok(self
-                .exporter
-                .sign(format, StatementForm::Full, stored, caller)
-                .await?
-                .1
-                .to_bytes()),
+            Some(Wanted::Export(format)) => {
+                Ok(self.exporter.sign(format, stored, caller).await?.1.to_bytes())
+            }
             None => Ok(self.log.proof(Some(args), patience).await?.into_bytes()),
         }
     }
@@ -102,12 +99,8 @@ impl Service for Proofs {
                 Some(Wanted::Stamp { seal, index }) => self.stamp_file(seal, index).await?,
                 Some(Wanted::Export(format)) => {
                     let stored = call.origin.data().cloned().unwrap_or_default();
-                    let form = match call.origin.literal(binding::EXPORT_STATEMENT) {
-                        Some(_) => StatementForm::Full,
-                        None => StatementForm::Short,
-                    };
                     let caller = call.caller.to_string();
-                    self.exporter.sign(format, form, stored, &caller).await?.1.to_bytes()
+                    self.exporter.sign(format, stored, &caller).await?.1.to_bytes()
                 }
             };
             Ok(Reply::ok("application/json", body))

@@ -79,7 +79,7 @@ impl Report {
         let object = ReportObject::read(node)?;
         let of_fleet = object.report().map(|it| {
             // [FLT-14] Two reports, with the time for their requests.
-            let silence = it.report.silence.unwrap_or_default().interval() * 5 / 2;
+            let silence = it.report.silence.interval() * 5 / 2;
             report(it.time, silence, it.report.stopped_at.is_some(), object.age(now))
         });
         Ok(single.into_iter().chain(of_fleet).max_by_key(|it| it.time))

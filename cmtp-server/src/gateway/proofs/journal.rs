@@ -24,7 +24,6 @@ use uuid::Uuid;
 pub(crate) use self::archived::ArchiveReader;
 use self::pieces::{Missing, Piece, Pieces, Query};
 use crate::access::rule::check_not_removed;
-use crate::builtin::evidence::export::StatementForm;
 use crate::builtin::evidence::log::Wanted;
 use crate::gateway::in_process::{Current, InProcess, problem};
 use crate::gateway::link::{Holder, Link};
@@ -149,7 +148,7 @@ impl JournalProofs {
                 let caller = format!("{} {user}", self.api);
                 let (export, signed) = proofs
                     .exporter
-                    .sign(format, StatementForm::Full, message.to_stored(), &caller)
+                    .sign(format, message.to_stored(), &caller)
                     .await
                     .map_err(problem)?;
                 let exported = on_reader(move || export.assemble(&signed)).await?;

@@ -153,14 +153,8 @@ impl Membership {
     fn resume(&self, volume: &Volume) -> Result<(), UploadError> {
         let object = ReportObject::read(&self.own)?;
         let stored = object.report();
-        // An older release does not update the file, and closes erasures without a record.
-        let was_downgraded = |known: &KnownRoster| {
-            stored
-                .as_ref()
-                .is_some_and(|it| it.report.silence.is_none() && it.time > known.roster.time)
-        };
         let known = RosterFile::load(&volume.data)?.and_then(|it| KnownRoster::new(it, &self.id));
-        let known = known.filter(|it| !was_downgraded(it)).map(Arc::new);
+        let known = known.map(Arc::new);
         object.mark_start()?;
         let mut state = self.state.lock();
         state.known = state.known.take().or(known);

@@ -13,7 +13,7 @@ impl Pace {
     /// Its lease outlasts the longest `archive.interval-ms`, and ends three seconds before the silence. The
     /// storage's times have whole seconds.
     pub(crate) const SHORTEST: Self = Self(9);
-    /// Also the longest, because older releases wait exactly that long.
+    /// Also the longest.
     pub(crate) const DEFAULT: Self = Self(90);
 
     /// Returns the age of a report from which its node counts as gone.

@@ -19,7 +19,7 @@ pub(crate) struct NodeReport {
     pub(crate) api_keys: BTreeMap<String, String>,
     /// The digest of its policy files.
     pub(crate) policies: Option<String>,
-    /// The digest of the paths that its routes withhold. An older release has none.
+    /// The digest of the paths that its routes withhold. A stored report may lack it.
     pub(crate) withheld: Option<String>,
     /// The open erasure orders that its journal and archive have done, each with the number of messages.
     pub(crate) erased: BTreeMap<String, u64>,
@@ -28,8 +28,9 @@ pub(crate) struct NodeReport {
     /// Whether an entry has waited long for its upload, as after an outage.
     #[serde(default)]
     pub(crate) is_behind: bool,
-    /// The silence that its lease is from. An older release has none, and knows no standing order.
-    pub(crate) silence: Option<Pace>,
+    /// The silence that its lease is from. The stored report of a stopped node may lack it.
+    #[serde(default)]
+    pub(crate) silence: Pace,
     /// The digest of the blocks that it has applied.
     pub(crate) blocks: Option<String>,
     /// For the orders in `erased`, the messages that it could not search, and that the preview did not have.

@@ -62,7 +62,7 @@ impl ReportObject {
 
     /// [FLT-17] Returns the age from which its node counts as gone, in a fleet with this `pace`.
     pub(crate) fn silence(&self, pace: Pace) -> Duration {
-        let own = self.report().map(|it| it.report.silence.unwrap_or(Pace::DEFAULT));
+        let own = self.report().map(|it| it.report.silence);
         own.unwrap_or(pace).max(pace).silence()
     }
 

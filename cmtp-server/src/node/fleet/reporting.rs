@@ -89,7 +89,7 @@ impl Node {
                 erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
                 trouble: troubles.into_iter().find_map(Clone::clone),
                 is_behind,
-                silence: Some(pace),
+                silence: pace,
                 blocks: state.blocks.map(|it| it.to_string()),
                 unsearched: unsearched
                     .map(|(id, it)| (id.clone(), it.unsearched.clone()))

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use cmtp_base::files::{Existing, sync_directory, write_whole};
-use cmtp_codec::journal::{Commit, Record};
+use cmtp_codec::journal::Commit;
 
 use crate::clock;
 use crate::config::{CLUSTER, INDEX};
@@ -37,13 +37,6 @@ impl Replica {
         self.storage.appending(|appender| {
             while !commits.is_empty() {
                 let commit = take_commit(&mut commits)?;
-                // An earlier release does not check this before it sends them.
-                if commit.pieces.iter().any(Record::has_damaged_key) {
-                    return Err(io::Error::other(format!(
-                        "the leader's commit at entry {} has a damaged key",
-                        commit.first
-                    )));
-                }
                 if has_erased(&commit) && commit.first >= appender.next() {
                     self.begin_import()?;
                 }

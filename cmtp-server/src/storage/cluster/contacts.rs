@@ -94,7 +94,7 @@ impl Contacts {
     /// sent a ping. An earlier process on the same data directory cannot have done that.
     fn is_clone(&self, sender: Sender) -> bool {
         let ContactsState { contacts, suspects, .. } = &mut *self.state.lock();
-        let is_other = |it: &&Contact| it.report.instance != Some(sender.instance);
+        let is_other = |it: &&Contact| it.report.instance != sender.instance;
         let Some(other) = contacts.get(&sender.id).filter(is_other) else { return false };
         match suspects.get(&sender.id) {
             Some((instance, since)) if *instance == sender.instance => return other.sent > *since,
@@ -158,7 +158,7 @@ impl Consensus {
     pub(crate) async fn instance_at(&self, peer: &Peer) -> Option<u64> {
         let probe = Request::Ping { vote: self.raft.view().vote, is_probe: true, sender: None };
         let response = probe.send::<Report>(&*self.platform().transport, peer, &[]);
-        timeout(REACHABLE_FOR, response).await.ok()?.ok()?.instance
+        Some(timeout(REACHABLE_FOR, response).await.ok()?.ok()?.instance)
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = Peer> {
@@ -224,7 +224,7 @@ impl Consensus {
             roster_index: view.roster_index,
             level: self.settings.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            instance: Some(self.instance()),
+            instance: self.instance(),
             last: storage.log.last(),
             committed,
             is_catching_up: storage.is_catching_up(),

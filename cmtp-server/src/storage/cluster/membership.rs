@@ -28,7 +28,7 @@ pub(crate) enum MembershipError {
     Changed(MemberId),
     #[error("member {0} is the only voter, so it cannot be removed")]
     LastVoter(MemberId),
-    /// `cluster remove` recognizes this text, also from other releases.
+    /// `cluster remove` recognizes this text.
     #[error("member {0} leads the cluster; run `cmtpd cluster transfer` first")]
     Leader(MemberId),
     #[error(

@@ -41,7 +41,7 @@ pub(super) enum Request {
 pub(super) struct Candidate {
     pub(super) last: Option<LogPosition>,
     pub(super) time: u64,
-    pub(super) instance: Option<u64>,
+    pub(super) instance: u64,
 }
 
 /// The sender of a ping.
@@ -82,7 +82,7 @@ pub(super) struct Ballot {
     pub(super) last: Option<LogPosition>,
 }
 
-/// A member's response to a ping. Earlier releases omit the fields after `version`.
+/// A member's response to a ping.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Report {
@@ -96,13 +96,12 @@ pub(super) struct Report {
     pub(super) level: u32,
     pub(super) version: String,
     /// A number that identifies its process.
-    pub(super) instance: Option<u64>,
+    pub(super) instance: u64,
     /// The end of its Raft log.
     pub(super) last: Option<LogPosition>,
     /// The position of the entry `applied`.
     pub(super) committed: Option<LogPosition>,
     /// Whether it has yet to catch up with a leader since its start.
-    #[serde(default)]
     pub(super) is_catching_up: bool,
     /// The slowest of its last writes to the Raft log, in microseconds.
     pub(super) write_time: Option<u64>,
@@ -111,7 +110,6 @@ pub(super) struct Report {
     pub(super) keys: Option<KeyPrint>,
     pub(super) problem: Option<MemberProblem>,
     /// Whether another process runs at the sender's address, with the same member key.
-    #[serde(default)]
     pub(super) is_sender_a_clone: bool,
     /// Its committed roster, if that is newer than the sender's.
     pub(super) roster: Option<KnownRoster>,

@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
-use crate::storage::cluster::PEERS_LEVEL;
+use crate::storage::cluster::LEVEL;
 use crate::storage::cluster::clocks::CLOCK_SKEW_MAX;
 use crate::storage::cluster::membership::VOTERS_MAX;
 use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
@@ -85,6 +85,15 @@ pub enum MemberRole {
     Learner,
 }
 
+/// The cluster's format level is below that of this release.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the cluster uses format level {level}, but this change needs level {LEVEL}; run `cmtpd cluster upgrade` first"
+)]
+pub(crate) struct NeedsUpgrade {
+    level: u32,
+}
+
 /// The cardinality is low, because a cluster has few members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct MemberLabel {
@@ -97,16 +106,13 @@ impl ClusterStatus {
         self.members.iter().filter(|member| member.role != MemberRole::Learner)
     }
 
-    /// [CLU-31] Returns whether every member can apply a `peers` entry. A sole member raises the level
-    /// before it adds another.
-    pub(crate) fn allows_peers(&self) -> bool {
-        self.allows(PEERS_LEVEL)
-    }
-
-    /// Returns whether every member, now and later, supports the format `level`.
-    pub(crate) fn allows(&self, level: u32) -> bool {
-        let is_sole_member = matches!(&self.members[..], [only] if only.level >= Some(level));
-        self.level >= level || is_sole_member
+    /// [CLU-31] Checks that the team and the settings may change. A sole member raises the level before it adds
+    /// another.
+    pub(crate) fn check_level(&self) -> Result<(), NeedsUpgrade> {
+        if self.level < LEVEL && self.members.len() > 1 {
+            return Err(NeedsUpgrade { level: self.level });
+        }
+        Ok(())
     }
 
     /// Returns the number of voters that respond and can store entries.

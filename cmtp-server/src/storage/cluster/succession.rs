@@ -101,7 +101,7 @@ impl Epoch {
     }
 
     fn successors(&self) -> Vec<(Peer, Contact)> {
-        // The others' reports may not reflect a jump of their clocks yet, or be from an earlier release.
+        // The others' reports may not reflect a jump of their clocks yet.
         let (mut voters, clocks) =
             (self.voters_without(ProblemKind::blocks_leading), self.consensus.clocks());
         voters.retain(|(peer, _)| clocks.of(peer.id).is_some_and(|it| clocks.error(it).is_none()));

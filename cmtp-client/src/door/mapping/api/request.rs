@@ -43,7 +43,7 @@ impl ApiRequest {
     ) -> Result<Self, Problem> {
         let route = listed.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
         if is_grpc && !route.grpc {
-            let detail = "gRPC does not pass to a peer or through an older node; ask the operator to upgrade the node";
+            let detail = "gRPC does not pass to a peer or to an API on NATS";
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
         }
         let is_websocket = head.extensions.get::<WebSocket>().is_some();

@@ -222,9 +222,6 @@ impl Serve {
         loop {
             match door.check_node().await {
                 Ok(()) => return Ok(door),
-                Err(RoutesError::Unsupported) => {
-                    bail!("the node is too old for a shared door; upgrade it")
-                }
                 Err(_) if is_new && started.elapsed() < START_TIMEOUT => sleep(RETRY).await,
                 Err(error @ (RoutesError::NotListed { .. } | RoutesError::NoDoor { .. })) => {
                     tracing::warn!("calls are rejected for now: {error}");

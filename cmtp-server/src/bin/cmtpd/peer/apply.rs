@@ -49,7 +49,7 @@ impl LocalNode {
             note(format_args!("can't get the node's status: {error:#}"));
             None
         });
-        if let Some(active) = status.as_ref().and_then(|status| status.settings.as_ref()) {
+        if let Some(active) = status.as_ref().map(|status| &status.settings) {
             config.console.clone_from(&active.console);
             let active = Config::from_toml(&active.config).context("the node's configuration")?;
             (config.routes, config.session) = (active.routes, active.session);
@@ -92,9 +92,7 @@ impl LocalNode {
         }
         let digest = |bytes: &[u8]| Digest::of(bytes).to_string();
         let is_applied = self.wait_until(|status| {
-            let active = status.settings.as_ref().context(
-                "the files were saved, but the running node is from a release without peers; restart it",
-            )?;
+            let active = &status.settings;
             let is_loaded = |file: &String| {
                 let stored = fs::read(self.config.policy_folder().join(file)).ok();
                 active.policy_files.get(file) == stored.map(|bytes| digest(&bytes)).as_ref()

@@ -61,7 +61,7 @@ impl List {
             }
         }
         let stored = Digest::of(&peers.to_note()).to_string();
-        let settings = node.status.as_ref().and_then(|status| status.settings.as_ref());
+        let settings = node.status.as_ref().map(|status| &status.settings);
         if settings.is_some_and(|settings| settings.peers_digest != stored) {
             note(match node.is_member {
                 true => {

@@ -191,7 +191,7 @@ impl Explain {
     fn is_general_tab(&self, look: &Fqmn) -> bool {
         let Some(tab) = look.target().split(':').nth(2) else { return true };
         let node = LocalNode::open(&self.source.data).ok();
-        match node.and_then(|it| it.status?.settings?.general_tabs) {
+        match node.and_then(|it| it.status?.settings.general_tabs) {
             Some(tabs) => tabs.iter().any(|it| it == tab),
             None => tab != binding::CONSOLE_OTHER,
         }

@@ -146,7 +146,6 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 /// A report has a few sentences.
 const REPORT_ROOM: usize = 8 << 10;
-/// A node of an older release never accepts a request.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A reload takes about a second, but waits for the journal's disk.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -137,8 +137,8 @@ impl Snapshot {
             journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
                 size: usage.journal + usage.kept,
-                retention: status.settings.as_ref().and_then(|it| it.retention_age),
-                log_age: status.settings.and_then(|it| it.retention_log_age),
+                retention: status.settings.retention_age,
+                log_age: status.settings.retention_log_age,
                 pruned_until: (base.index > 0).then(|| base.time() / SECOND),
                 filter_lag: samples.count("cmtpd_filter_lag"),
             },

@@ -36,12 +36,7 @@ impl Poll<'_> {
     /// [CLU-33] Whether the candidate has every committed entry even if one member that is still
     /// catching up was started from an older copy of its disk.
     fn is_conclusive(&self) -> bool {
-        let may_be_ahead = |id| match self.reports.get(&id) {
-            Some(report) if report.instance.is_some() => report.last > self.last,
-            // An earlier release does not report the end of its log.
-            Some(_) => !self.granted.contains(&id),
-            None => true,
-        };
+        let may_be_ahead = |id| self.reports.get(&id).is_none_or(|report| report.last > self.last);
         let mut suspects = self.reports.iter().filter(|(_, report)| report.is_catching_up);
         !self.roster.has_majority(may_be_ahead)
             && !suspects.any(|(it, _)| self.roster.has_majority(|id| id == *it || may_be_ahead(id)))

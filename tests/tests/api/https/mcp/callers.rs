@@ -97,7 +97,7 @@ async fn the_node_derives_the_path_and_the_form_of_every_request() {
 }
 
 #[tokio::test]
-async fn the_request_of_an_older_door_is_rejected_before_the_journal() {
+async fn a_request_for_the_bare_endpoint_is_rejected_before_the_journal() {
     // [MCP-7]
     let scene = Scene::new(&format!("{SHOP}{MCP}"));
     let channel = connect(&scene);
@@ -113,9 +113,9 @@ async fn the_request_of_an_older_door_is_rejected_before_the_journal() {
             (answer.status(), answer.refused_at()),
             (Status::BAD_REQUEST, Some(Step::ADMIT))
         );
-        assert_has(answer.detail().unwrap(), &["upgrade the door"]);
+        assert_has(answer.detail().unwrap(), &["a path of its own"]);
     }
-    assert!(scene.upstream.take().is_empty() && !scene.journal_has("upgrade the door"));
+    assert!(scene.upstream.take().is_empty() && !scene.journal_has("a path of its own"));
     assert_eq!(send(&channel, request("0xS:shop:mcp", &[path])).await.status(), Status::OK);
 }
 

@@ -28,12 +28,9 @@ impl Routes {
         Ok(Request::new(Fqmn::parse(binding::SESSION_TARGETS)?.with_words(["http"])?))
     }
 
-    /// Reads the response to [`Routes::request`]. An older node lists no routes. Returns `None` if
-    /// the node might list them another time.
+    /// Reads the response to [`Routes::request`]. Returns `None` if the node has rejected it.
     pub(super) fn read(response: &Answer) -> Option<Self> {
-        let unsupported =
-            [Status::BAD_REQUEST, Status::FORBIDDEN, Status::NOT_FOUND, Status::NOT_IMPLEMENTED];
-        (response.is_success() || unsupported.contains(&response.status())).then(|| {
+        response.is_success().then(|| {
             serde_json::from_slice(&response.body().unwrap_or_default()).unwrap_or_default()
         })
     }

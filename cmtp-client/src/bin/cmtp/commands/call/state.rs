@@ -21,8 +21,7 @@ pub(super) struct StateRequest<'a> {
 impl StateRequest<'_> {
     /// Returns a condition that prevents a removal, for a write with neither body nor `--delete`.
     ///
-    /// The write may be for a service that needs no body. Every release of State honors the
-    /// condition.
+    /// The write may be for a service that needs no body. State honors the condition.
     pub(super) fn guard(&self) -> Option<Field> {
         self.is_guarded().then(|| Field::number(FieldIndex::IF_STATE_VERSION, 0))
     }

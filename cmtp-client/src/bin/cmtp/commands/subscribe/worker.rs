@@ -227,7 +227,6 @@ impl<'a> Worker<'a> {
         let input = if self.json { format!("{}\n", event.json()).into() } else { event.data() };
         let job = async move {
             if let Some(group) = announce {
-                // Older nodes reject the verb. The job then runs anyway.
                 group.start(&[sequence]).await.map_err(|error| Stopped::Failed(failed(error)))?;
             }
             let failure = job::run(command, sequence, input).await?;

@@ -98,5 +98,4 @@ fn rendered(line: &[u8]) -> io::Result<Bytes> {
 
 /// The number of earlier events that a channel opens with.
 const LATEST: u64 = 20;
-/// Older nodes confirm a subscription only with its first event.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
