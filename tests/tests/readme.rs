@@ -68,7 +68,6 @@ pages! {
     operations_keys: "docs/operations/keys.md",
     operations_monitoring: "docs/operations/monitoring.md",
     operations_troubleshooting: "docs/operations/troubleshooting.md",
-    operations_upgrade: "docs/operations/upgrade.md",
     reference_did_web: "docs/reference/did-web.md",
     reference_door: "docs/reference/door.md",
     reference_restore: "docs/reference/restore.md",
