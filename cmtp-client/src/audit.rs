@@ -171,7 +171,7 @@ impl Audit {
     /// [`AuditError`] if there is no log, it does not belong to the pinned node, or there is no key
     /// to verify it.
     pub fn open_url(url: &str, options: &AuditOptions) -> Result<Self, AuditError> {
-        let log = LogReader::from_url(url)?;
+        let log = LogReader::from_url(url);
         let none = || AuditError::NoLog { url: url.to_owned() };
         let checkpoint = log.checkpoint()?.ok_or_else(none)?;
         let (node, _) = parse_log_origin(&checkpoint.untrusted().origin).ok_or_else(none)?;

@@ -91,8 +91,6 @@ pub use cmtp_base::files::{Existing, write_whole};
 pub use cmtp_base::manual;
 #[cfg(feature = "program")]
 pub use cmtp_base::program;
-#[cfg(feature = "audit")]
-pub use cmtp_base::system_tls;
 pub use cmtp_base::{
     StreamTypeError, entropy, hold_records, outside_nonce, read_stream_type, text, without_password,
 };

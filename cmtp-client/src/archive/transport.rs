@@ -1,16 +1,19 @@
-//! The HTTP client below object_store. It applies `NO_PROXY`, and prepares two kinds of response for that library.
+//! The HTTP client below object_store. It chooses the proxy, and prepares two kinds of response for that library.
 //!
 //! The library rejects a whole listing if one name is no valid path, and it retries a 429 too soon.
 
-use std::collections::HashSet;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cmtp_base::bypasses_proxy;
+use cmtp_base::ProxyUse;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use parking_lot::Mutex;
 
 use crate::archive::bucket::is_plain;
 
@@ -19,9 +22,10 @@ pub(super) struct Connector;
 
 #[derive(Debug)]
 struct Transport {
-    client: HttpClient,
-    /// Set if `client` takes its proxy from the variables.
-    direct: Option<HttpClient>,
+    options: ClientOptions,
+    direct: HttpClient,
+    /// The clients with a proxy, by the scheme of their requests.
+    proxied: Mutex<HashMap<String, HttpClient>>,
 }
 
 /// The facts about a page of a listing that the library drops. It is an extension of the response.
@@ -36,13 +40,38 @@ pub(super) struct PageFacts {
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let connect = |options: &ClientOptions| ReqwestConnector::default().connect(options);
-        let has_own_proxy = options.get_config_value(&ClientConfigKey::ProxyUrl).is_some();
-        // The library has no setting for no proxy, but one for a proxy that no host uses.
-        let unused =
-            || options.clone().with_proxy_url("http://localhost").with_proxy_excludes(ALL_HOSTS);
-        let direct =
-            (!has_own_proxy && ureq::Proxy::try_from_env().is_some()).then(|| connect(&unused()));
-        Ok(HttpClient::new(Transport { client: connect(options)?, direct: direct.transpose()? }))
+        let direct = match has_own_proxy(options) {
+            true => connect(options)?,
+            // The library has no setting for no proxy, but one for a proxy that no host uses.
+            false => connect(
+                &options.clone().with_proxy_url("http://localhost").with_proxy_excludes(ALL_HOSTS),
+            )?,
+        };
+        Ok(HttpClient::new(Transport {
+            options: options.clone(),
+            direct,
+            proxied: Mutex::default(),
+        }))
+    }
+}
+
+impl Transport {
+    fn client_for(&self, request: &HttpRequest) -> Result<HttpClient, HttpError> {
+        // HTTPS_PROXY must not get the requests to a cloud's metadata service, or to a storage without TLS.
+        let uses = if has_own_proxy(&self.options) { ProxyUse::Never } else { ProxyUse::OwnScheme };
+        let proxy = uses.proxy_for(&request.uri().to_string());
+        let proxy = proxy.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let Some(proxy) = proxy else { return Ok(self.direct.clone()) };
+        match self.proxied.lock().entry(request.uri().scheme_str().unwrap_or_default().to_owned()) {
+            Entry::Occupied(client) => Ok(client.get().clone()),
+            Entry::Vacant(slot) => {
+                let options = self.options.clone().with_proxy_url(proxy.secret_url());
+                let client = ReqwestConnector::default().connect(&options);
+                let client =
+                    client.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+                Ok(slot.insert(client).clone())
+            }
+        }
     }
 }
 
@@ -51,8 +80,7 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let query = request.uri().query().unwrap_or_default();
         let is_listing = query.split('&').any(|it| it == "list-type=2");
-        let direct = self.direct.as_ref().filter(|_| bypasses_proxy(&request.uri().to_string()));
-        let response = direct.unwrap_or(&self.client).execute(request).await?;
+        let response = self.client_for(&request)?.execute(request).await?;
         if response.status() == 429 {
             tokio::time::sleep(RATE_PAUSE).await;
         }
@@ -64,6 +92,11 @@ impl HttpService for Transport {
         head.extensions.insert(facts);
         Ok(HttpResponse::from_parts(head, page.into()))
     }
+}
+
+/// Whether the library's own `AWS_PROXY_URL` is set, which replaces the usual variables.
+fn has_own_proxy(options: &ClientOptions) -> bool {
+    options.get_config_value(&ClientConfigKey::ProxyUrl).is_some()
 }
 
 /// [ARC-12] Removes the objects and directories with names that no archive has.

@@ -30,7 +30,7 @@ pub enum AuditError {
         /// The requested URL.
         url: String,
         /// The cause.
-        source: Box<ureq::Error>,
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// An archive in S3 can't be read.
     #[error(transparent)]

@@ -44,10 +44,10 @@ impl LogReader {
     }
 
     /// Opens the log served at `url`, which ends with the log number.
-    pub(crate) fn from_url(url: &str) -> Result<Self, AuditError> {
+    pub(crate) fn from_url(url: &str) -> Self {
         let url = url.trim_end_matches('/').trim_end_matches("/checkpoint").to_owned();
         let number = url.rsplit('/').next().and_then(|number| number.parse().ok()).unwrap_or(0);
-        Ok(Self { number, source: LogSource::Http(HttpLog::new(url)?) })
+        Self { number, source: LogSource::Http(HttpLog::new(url)) }
     }
 
     /// The log number.

@@ -1,24 +1,22 @@
 //! The client of a timestamp authority (RFC 3161 section 3.4).
 
 mod pace;
-mod plain_proxy;
 mod queue;
 
+use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, thread};
 
 use cmtp_base::{
-    HttpClientOptions, clock, entropy, proxy_for, retry_after, text, without_password,
+    HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, ProxyUse, clock, entropy,
+    retry_after, text, without_password,
 };
 use cmtp_codec::Digest;
 use cmtp_pki::{Roots, Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
 use cmtp_view::printable;
-use tokio::sync::oneshot;
-use ureq::ProxyProtocol;
-use ureq::http::{Response, StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 
 pub use self::queue::{TsaPriority, TsaQueue};
 
@@ -54,8 +52,7 @@ impl Tsa {
         Self { roots: Some(roots), ..self }
     }
 
-    /// Like [`Self::stamp_blocking`], on a thread of its own, which does not delay the runtime's end.
-    /// For many requests, use a [`TsaQueue`].
+    /// Like [`Self::stamp_blocking`], without blocking. For many requests, use a [`TsaQueue`].
     ///
     /// # Errors
     /// See [`TsaError`].
@@ -82,19 +79,31 @@ impl Tsa {
     }
 
     async fn request(&self, imprint: Digest) -> Result<(Vec<u8>, Timestamp), Failure> {
-        let tsa = self.clone();
-        let (sender, result) = oneshot::channel();
-        let asking = thread::Builder::new()
-            .spawn(move || sender.send(tsa.request_blocking(imprint)).is_ok());
-        asking.map_err(|error| self.unreachable(error))?;
-        result.await.map_err(|error| self.unreachable(error))?
+        let request = self.new_request(imprint)?;
+        self.check(&request, client().send(self.post(&request), LIMITS).await)
     }
 
     fn request_blocking(&self, imprint: Digest) -> Result<(Vec<u8>, Timestamp), Failure> {
+        let request = self.new_request(imprint)?;
+        self.check(&request, client().send_blocking(self.post(&request), LIMITS))
+    }
+
+    fn new_request(&self, imprint: Digest) -> Result<TimestampRequest, Failure> {
         let mut nonce = [0; 8];
         entropy::fill(&mut nonce).map_err(|error| self.unreachable(error))?;
-        let request = TimestampRequest { imprint: imprint.0, nonce: u64::from_be_bytes(nonce) };
-        let reply = self.post(&request.to_der())?;
+        Ok(TimestampRequest { imprint: imprint.0, nonce: u64::from_be_bytes(nonce) })
+    }
+
+    fn post(&self, request: &TimestampRequest) -> HttpRequest {
+        HttpRequest::post(self.url.to_string(), QUERY_TYPE, request.to_der())
+    }
+
+    fn check(
+        &self,
+        request: &TimestampRequest,
+        sent: Result<HttpResponse, HttpError>,
+    ) -> Result<(Vec<u8>, Timestamp), Failure> {
+        let reply = self.reply(sent.map_err(|error| self.unreachable(error))?)?;
         let discarded = |error| Failure {
             error: TsaError::Reply { url: self.to_string(), error },
             limit: None,
@@ -107,29 +116,8 @@ impl Tsa {
         Ok((reply, timestamp))
     }
 
-    fn post(&self, request: &[u8]) -> Result<Vec<u8>, Failure> {
-        let proxy = proxy_for(&self.url.to_string());
-        let options = HttpClientOptions {
-            program: "cmtp",
-            timeout: Some(TIMEOUT),
-            // [TSP-8] A redirect would lead to an authority that the user has not named.
-            follows_redirects: false,
-            uses_proxy: proxy.is_some(),
-            uses_tls: self.url.scheme_str() == Some("https"),
-        };
-        let sent = options.agent().post(&self.url).content_type(QUERY_TYPE).send(request);
-        let sent = match (sent, proxy) {
-            // Squid opens tunnels only to the port of HTTPS, and most authorities have an http:// URL.
-            (Err(ureq::Error::ConnectProxyFailed(cause)), Some(proxy))
-                if cause.contains("403")
-                    && !options.uses_tls
-                    && proxy.protocol() == ProxyProtocol::Http =>
-            {
-                plain_proxy::post(&proxy, &self.url, request).map_err(ureq::Error::Io)
-            }
-            (sent, _) => sent,
-        };
-        let mut response = sent.map_err(|error| self.unreachable(error))?;
+    fn reply(&self, response: HttpResponse) -> Result<Vec<u8>, Failure> {
+        // [TSP-8] A redirect would lead to an authority that the user has not named.
         if !response.status().is_success() {
             let limit = Limit::of(&response);
             let mut cause = format!("it responded with HTTP status {}", response.status());
@@ -139,12 +127,11 @@ impl Tsa {
             }
             return Err(Failure { limit, ..self.unreachable(cause) });
         }
-        let body = response.body_mut().with_config().limit(limits::TIMESTAMP_REPLY_MAX + 1);
-        body.read_to_vec().map_err(|error| self.unreachable(error))
+        response.into_body().map_err(|error| self.unreachable(error))
     }
 
     fn unreachable(&self, cause: impl fmt::Display) -> Failure {
-        let cause = cause.to_string().trim_start_matches("io: ").to_owned();
+        let cause = cause.to_string();
         Failure { error: TsaError::Unreachable { url: self.to_string(), cause }, limit: None }
     }
 }
@@ -221,6 +208,13 @@ pub enum TsaError {
     },
 }
 
+fn client() -> HttpClient {
+    HttpClient::new("cmtp", ProxyUse::AnyScheme)
+}
+
 const QUERY_TYPE: &str = "application/timestamp-query";
-/// A third of the time that a node has for an export.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const LIMITS: HttpLimits = HttpLimits {
+    // A third of the time that a node has for an export.
+    timeout: Duration::from_secs(10),
+    body_max: limits::TIMESTAMP_REPLY_MAX,
+};

@@ -2,8 +2,10 @@
 
 use std::error::Error;
 
+use cmtp_base::tls;
 use cmtp_codec::inline::BadProof;
 use cmtp_view::printable;
+use rustls::CertificateError;
 
 use crate::https::response::ProvedResponse;
 use crate::trust::known_domains::KnownDomainsError;
@@ -77,9 +79,10 @@ impl From<reqwest::Error> for HttpsError {
             cause = source;
         }
         let cause = printable(&cause.to_string());
+        let unknown_issuer = CertificateError::UnknownIssuer.into();
         match () {
             () if error.is_builder() => Self::Usage(cause),
-            () if error.is_connect() && cause.contains("UnknownIssuer") => {
+            () if error.is_connect() && tls::cause(&error) == Some(&unknown_issuer) => {
                 Self::Unreachable(UNKNOWN_ISSUER.to_owned())
             }
             () if error.is_connect() => Self::Unreachable(cause),

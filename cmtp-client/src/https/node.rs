@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_base::{text, tls};
+use cmtp_base::{ProxyUse, client_builder, text};
 use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::http::{ApiName, McpEndpoint};
 use cmtp_codec::inline;
@@ -360,26 +360,18 @@ fn check_pin(url: &HttpsUrl, shown: Pin, options: &HttpsOptions) -> Result<(), H
 }
 
 fn new_client(url: &HttpsUrl) -> Result<Client, HttpsError> {
-    let roots = if url.0.scheme() == "https" { tls::system_roots() } else { Vec::new() };
-    let tls = tls::client(roots).map_err(|error| HttpsError::Usage(error.to_string()))?;
-    let mut tls = tls.with_no_client_auth();
-    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let builder = Client::builder()
-        .tls_backend_preconfigured(tls)
-        .user_agent(USER_AGENT)
-        .redirect(reqwest::redirect::Policy::none())
-        // [INL-8] The listener gives each request a new ID, so it would run a write twice.
-        .retry(reqwest::retry::never())
-        // On a shared HTTP/2 connection, unread streams would block other calls, and its end would fail all writes.
-        .http1_only()
-        .connect_timeout(OPEN_TIMEOUT)
-        .pool_idle_timeout(IDLE_TIMEOUT);
+    let proxy = ProxyUse::OwnScheme;
+    proxy.proxy_for(&url.origin()).map_err(|error| HttpsError::Unreachable(error.to_string()))?;
+    // [INL-8] It repeats no request. The listener gives each a new ID, so it would run a write twice.
+    // It uses HTTP/1.1. On a shared HTTP/2 connection, unread streams would block other calls, and its end would
+    // fail all writes.
+    let builder = client_builder("cmtp", proxy, None);
+    let builder = builder.map_err(|error| HttpsError::Usage(error.to_string()))?;
+    let builder = builder.user_agent(USER_AGENT).connect_timeout(OPEN_TIMEOUT);
     // The listener leaves an upload unread while its call waits in the queue, for longer than the default.
     #[cfg(target_os = "linux")]
     let builder = builder.tcp_user_timeout(None);
-    // A proxy's loopback is not ours, and it would get the token of an http:// URL.
-    let is_direct = url.is_loopback() || cmtp_base::bypasses_proxy(&url.origin());
-    Ok(if is_direct { builder.no_proxy() } else { builder }.build()?)
+    Ok(builder.build()?)
 }
 
 /// Sends a request whose response is no proof, and reads up to `max` bytes of that. Its head must arrive within `limit`.
@@ -414,7 +406,6 @@ pub(super) async fn read_whole(
     Ok(UnprovedResponse { status: response.status(), headers, body: body.freeze() })
 }
 
-/// Some firewalls reject a request without one.
 pub(super) const USER_AGENT: &str = concat!("cmtp/", env!("CARGO_PKG_VERSION"));
 const NO_LISTENER: &str = "this server does not send proofs over HTTPS; check the address. A shared door sends only links";
 pub(super) const OUTDATED: &str = "the node has gone back to an older key list, as after a restore from a snapshot; \
@@ -423,8 +414,6 @@ const API_KEY_PREFIX: &str = "cmtp_";
 /// A listener can't make a client hold more of one body.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Shorter than that of most servers, so that a write rarely meets a closing connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Exceeds the time that a node gives its signer and its authority together.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The slowest upload to wait for, in bytes per second.

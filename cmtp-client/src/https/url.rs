@@ -62,7 +62,7 @@ impl HttpsUrl {
         WebDid::from_domain(&format!("{}/.cmtp", self.0.authority()))
     }
 
-    pub(super) fn is_loopback(&self) -> bool {
+    fn is_loopback(&self) -> bool {
         let host = self.0.host_str().unwrap_or_default().trim_matches(['[', ']']);
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
     }

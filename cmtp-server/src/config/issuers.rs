@@ -8,8 +8,8 @@ use std::str::FromStr;
 use cmtp_base::without_password;
 use cmtp_codec::http::is_loopback_host;
 use cmtp_spec::limits;
+use hyper::Uri;
 use jsonwebtoken::Algorithm;
-use ureq::http::Uri;
 
 /// A trusted OpenID Connect provider: `cmtp-spec/spec/24-issuers.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use cmtp_base::HttpClientOptions;
+use cmtp_base::{HttpClient, HttpLimits, HttpRequest, HttpResponse, ProxyUse};
 use cmtp_client::archive::{Archive, ArchiveError};
 use cmtp_codec::fleet::{Certificate, NodeState, Roster, RosterNode};
 use cmtp_codec::log::log_origin;
@@ -215,19 +215,12 @@ fn certify(
         ));
     }
     let url = format!("http://{}/log/{}/checkpoint", address.0.replace(NAME, name), report.log);
-    let options = HttpClientOptions {
-        program: "cmtpd",
-        timeout: Some(CONFIRM_TIME),
-        follows_redirects: false,
-        uses_proxy: false,
-        uses_tls: false,
-    };
-    let response = options.agent().get(&url).call();
-    let text = response
-        .and_then(|mut it| it.body_mut().with_config().limit(CHECKPOINT_MAX).read_to_string());
-    if text.map_err(|error| format!("{url}: {error}"))?.lines().next()
-        != Some(&log_origin(did, report.log))
-    {
+    let limits = HttpLimits { timeout: CONFIRM_TIME, body_max: CHECKPOINT_MAX };
+    let response =
+        HttpClient::new("cmtpd", ProxyUse::Never).send_blocking(HttpRequest::get(&url), limits);
+    let body =
+        response.and_then(HttpResponse::into_body).map_err(|error| format!("{url}: {error}"))?;
+    if String::from_utf8_lossy(&body).lines().next() != Some(&log_origin(did, report.log)) {
         return Err(format!("{url} is not that of {did}"));
     }
     let number = u32::try_from(roster.nodes.len() + 1).map_err(|error| error.to_string())?;

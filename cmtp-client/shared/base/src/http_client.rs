@@ -1,61 +1,117 @@
-//! Blocking HTTP clients for witnesses, logs, identity providers and DID documents.
+//! The HTTP client for witnesses, logs, authorities, identity providers and DID documents.
 
-mod connector;
+mod builder;
+mod error;
+mod request;
+mod worker;
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, UNIX_EPOCH};
 
+use http::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
-use ureq::Agent;
-use ureq::config::Config;
-use ureq::http::header::{HeaderMap, RETRY_AFTER};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 
-use self::connector::TlsConnector;
-use crate::{clock, tls};
+pub use self::builder::client_builder;
+pub use self::error::HttpError;
+pub use self::request::{HttpLimits, HttpRequest};
+use self::worker::Worker;
+use crate::{ProxyUse, clock};
 
-/// The options of a blocking HTTP client. None has a default, so that each caller decides.
-#[derive(Clone, Copy, Debug)]
-pub struct HttpClientOptions<'a> {
-    /// The program's name, for the `User-Agent` header.
-    pub program: &'a str,
-    /// Timeout of a whole request.
-    pub timeout: Option<Duration>,
-    /// Whether redirects are followed. If not, they are returned as responses.
-    pub follows_redirects: bool,
-    /// Whether proxy variables such as `HTTPS_PROXY` apply. [`proxy_for`](crate::proxy_for) decides that.
-    pub uses_proxy: bool,
-    /// Whether to load the root certificates of [`system_tls`], which `https` URLs need.
-    pub uses_tls: bool,
+/// A client for small exchanges. It follows no redirect, and repeats no request. Clones share their connections.
+///
+/// Its first request starts a thread for its connections. So any thread or executor can create, use and drop it,
+/// which `reqwest::blocking` does not allow, and a slow name server does not delay the end of the caller's runtime.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    program: &'static str,
+    proxy: ProxyUse,
+    roots: Option<Vec<CertificateDer<'static>>>,
+    worker: Arc<Mutex<Option<Arc<Worker>>>>,
 }
 
-impl HttpClientOptions<'_> {
-    /// Builds a client that returns a response for every status.
-    pub fn agent(self) -> Agent {
-        let mut config = Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(self.timeout)
-            .user_agent(format!("{}/{}", self.program, env!("CARGO_PKG_VERSION")));
-        if !self.follows_redirects {
-            config = config.max_redirects(0);
+/// A response with any status. Its body has a result of its own, because the status usually explains more.
+pub type HttpResponse = http::Response<Result<Vec<u8>, HttpError>>;
+
+impl HttpClient {
+    /// Returns a client that trusts the system's roots, and names `program` in `User-Agent`.
+    pub fn new(program: &'static str, proxy: ProxyUse) -> Self {
+        Self { program, proxy, roots: None, worker: Arc::default() }
+    }
+
+    /// Returns a client that trusts only `roots`.
+    #[must_use]
+    pub fn trusting(self, roots: Vec<CertificateDer<'static>>) -> Self {
+        Self { roots: Some(roots), worker: Arc::default(), ..self }
+    }
+
+    /// Sends a request, and reads the whole response.
+    ///
+    /// # Errors
+    /// If no status has arrived.
+    pub async fn send(
+        &self,
+        request: HttpRequest,
+        limits: HttpLimits,
+    ) -> Result<HttpResponse, HttpError> {
+        let worker = self.worker()?;
+        let exchange = exchange(worker.client.clone(), self.proxy, request, limits);
+        worker.handle.spawn(exchange).await.map_err(io::Error::other)?
+    }
+
+    /// Like [`Self::send`], but blocks the thread.
+    ///
+    /// # Errors
+    /// If no status has arrived.
+    pub fn send_blocking(
+        &self,
+        request: HttpRequest,
+        limits: HttpLimits,
+    ) -> Result<HttpResponse, HttpError> {
+        let worker = self.worker()?;
+        let exchange = exchange(worker.client.clone(), self.proxy, request, limits);
+        let (sender, result) = mpsc::channel();
+        worker.handle.spawn(async move { sender.send(exchange.await).is_ok() });
+        result.recv().map_err(io::Error::other)?
+    }
+
+    fn worker(&self) -> io::Result<Arc<Worker>> {
+        let mut started = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(worker) = &*started {
+            return Ok(Arc::clone(worker));
         }
-        if !self.uses_proxy {
-            config = config.proxy(None);
-        }
-        if self.uses_tls {
-            config = config.tls_config(system_tls());
-        }
-        http_agent(config.build())
+        let builder = client_builder(self.program, self.proxy, self.roots.clone());
+        let client = builder.map_err(io::Error::other)?.build().map_err(io::Error::other)?;
+        Ok(Arc::clone(started.insert(Arc::new(Worker::start(client)?))))
     }
 }
 
-/// Builds a client that verifies servers as all outgoing connections do. Of the TLS settings in
-/// `config`, it uses only the roots.
-pub fn http_agent(config: Config) -> Agent {
-    let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
-    Agent::with_parts(config, tcp.chain(TlsConnector::default()), DefaultResolver::default())
+async fn exchange(
+    client: Client,
+    proxy: ProxyUse,
+    request: HttpRequest,
+    limits: HttpLimits,
+) -> Result<HttpResponse, HttpError> {
+    let url = Url::parse(&request.url).map_err(|error| HttpError::Url(error.into()))?;
+    let proxy = proxy.proxy_for(&url.origin().ascii_serialization())?;
+    let failed = |error| HttpError::of(error, proxy.as_ref());
+    // A user and a password in the URL become Basic authentication.
+    let sending = client.request(request.method, url).headers(request.headers);
+    let sending = sending.body(request.body).timeout(limits.timeout);
+    let mut received = sending.send().await.map_err(failed)?;
+    let body = async {
+        let mut body = Vec::new();
+        while let Some(chunk) = received.chunk().await.map_err(failed)? {
+            if (body.len() + chunk.len()) as u64 > limits.body_max {
+                return Err(HttpError::TooLong { max: limits.body_max });
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body)
+    };
+    let body = body.await;
+    Ok(http::Response::from(received).map(|_| body))
 }
 
 /// Returns the pause that a response asks for.
@@ -67,19 +123,4 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
         Some(date.as_secs().saturating_sub(clock::now_seconds()))
     };
     value.parse().ok().or_else(until_date).map(Duration::from_secs)
-}
-
-/// Returns a TLS configuration that trusts the system's root certificates, or those in
-/// `SSL_CERT_FILE`.
-pub fn system_tls() -> TlsConfig {
-    tls_trusting(&tls::system_roots())
-}
-
-/// Returns a TLS configuration that trusts `roots`.
-pub fn tls_trusting(roots: &[CertificateDer<'_>]) -> TlsConfig {
-    let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
-    TlsConfig::builder()
-        .root_certs(RootCerts::Specific(Arc::new(roots)))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .build()
 }

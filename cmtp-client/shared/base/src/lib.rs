@@ -39,10 +39,9 @@ mod transport;
 mod urls;
 
 #[cfg(feature = "http")]
-pub use crate::http_client::{HttpClientOptions, retry_after, system_tls};
-#[cfg(feature = "http")]
-#[doc(hidden)]
-pub use crate::http_client::{http_agent, tls_trusting};
+pub use crate::http_client::{
+    HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, client_builder, retry_after,
+};
 pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[cfg(unix)]
@@ -50,7 +49,7 @@ pub use crate::local_mark::LocalMark;
 #[doc(hidden)]
 pub use crate::plural::count;
 #[cfg(feature = "http")]
-pub use crate::proxy::{bypasses_proxy, proxy_for};
+pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 #[cfg(feature = "quic")]

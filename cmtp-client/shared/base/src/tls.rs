@@ -78,8 +78,12 @@ pub fn client_with(
 
 /// Returns the TLS error that caused `error`, if there is one.
 pub fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
-    let mut causes = iter::successors(Some(error), |&error| error.source());
-    causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
+    // The `source` of an I/O error skips the error that it wraps.
+    let inner = |&error: &&'a (dyn Error + 'static)| match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
+        None => error.source(),
+    };
+    iter::successors(Some(error), inner).find_map(|cause| cause.downcast_ref())
 }
 
 /// The usual verification, which also accepts a server's certificate that is itself trusted.

@@ -8,7 +8,7 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_base::{HttpClientOptions, proxy_for};
+use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest, ProxyUse, tls};
 use cmtp_client::https::document;
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Home, KnownDomains};
@@ -116,28 +116,21 @@ fn fetch_and_pin(did: &WebDid, domains: &KnownDomains) -> anyhow::Result<fleet::
 }
 
 fn fetch(did: &WebDid) -> anyhow::Result<Vec<u8>> {
-    // A redirect would extend the trust to a host that the user did not name.
-    let options = HttpClientOptions {
-        program: "cmtp",
-        timeout: Some(TIMEOUT),
-        follows_redirects: false,
-        uses_proxy: proxy_for(&did.url()).is_some(),
-        uses_tls: true,
-    };
-    let mut response = options.agent().get(did.url()).call()?;
+    let client = HttpClient::new("cmtp", ProxyUse::AnyScheme);
+    let limits = HttpLimits { timeout: TIMEOUT, body_max: document::SIZE_MAX };
+    let response = client.send_blocking(HttpRequest::get(did.url()), limits)?;
     let status = response.status();
+    // A redirect would extend the trust to a host that the user did not name.
     ensure!(!status.is_redirection(), "it responded with a redirect, which is not followed");
     ensure!(status.as_u16() == 200, "it responded with {status}");
-    Ok(response.body_mut().with_config().limit(document::SIZE_MAX).read_to_vec()?)
+    Ok(response.into_body()?)
 }
 
 fn certificate_error(error: &anyhow::Error) -> Option<&CertificateError> {
-    let tls = match error.downcast_ref::<ureq::Error>()? {
-        ureq::Error::Io(error) => error.get_ref()?.downcast_ref::<rustls::Error>()?,
-        ureq::Error::Rustls(error) => error,
-        _ => return None,
+    let HttpError::Connection { error, .. } = error.downcast_ref::<HttpError>()? else {
+        return None;
     };
-    match tls {
+    match tls::cause(error)? {
         rustls::Error::InvalidCertificate(error) => Some(error),
         _ => None,
     }

@@ -281,7 +281,7 @@ pub enum KeySetError {
     },
     /// The request failed or timed out.
     #[error("key set: {0}")]
-    Http(#[from] ureq::Error),
+    Http(#[from] cmtp_base::HttpError),
     /// The server responded with a status other than 200.
     #[error("key set: the server responded with HTTP status {status}{}", hint(*status))]
     Status {

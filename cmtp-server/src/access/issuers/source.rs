@@ -9,12 +9,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread;
 use std::time::Duration;
 
-use cmtp_base::HttpClientOptions;
 use cmtp_base::files::FileStamp;
+use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest};
 use cmtp_spec::limits;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use ureq::Agent;
 
 use super::keys::{KeySet, KeySetError};
 use crate::clock;
@@ -50,7 +49,6 @@ impl Source {
                 let fetcher = Fetcher {
                     issuer: issuer.to_owned(),
                     url: url.clone(),
-                    agent: agent(url, schedule.timeout),
                     state: Arc::clone(&state),
                     schedule,
                 };
@@ -224,7 +222,6 @@ impl Default for FetchSchedule {
 struct Fetcher {
     issuer: String,
     url: String,
-    agent: Agent,
     state: Arc<FetchState>,
     schedule: FetchSchedule,
 }
@@ -245,7 +242,7 @@ impl Fetcher {
     }
 
     fn fetch_once(&self) -> bool {
-        let fetched = fetch(&self.agent, &self.url);
+        let fetched = fetch(&self.url, self.schedule.timeout);
         let (issuer, url) = (&self.issuer, &self.url);
         match fetched {
             Ok(keys) => {
@@ -272,14 +269,16 @@ impl Fetcher {
 pub(super) fn load(source: &KeySource) -> Result<KeySet, KeySetError> {
     match source {
         KeySource::File(path) => read(path),
-        KeySource::Url(url) => fetch(&agent(url, FetchSchedule::default().timeout), url),
+        KeySource::Url(url) => fetch(url, FetchSchedule::default().timeout),
     }
 }
 
 /// Returns the `issuer` of the discovery document that names the key set. Only its host is asked.
 pub(super) fn discovered_issuer(source: &KeySource, iss: &str) -> Option<String> {
     let KeySource::Url(url) = source else { return None };
-    let agent = agent(url, FetchSchedule::default().timeout);
+    let client = client();
+    let limits =
+        HttpLimits { timeout: FetchSchedule::default().timeout, body_max: limits::JWKS_MAX };
     let parents: Vec<_> = url
         .rmatch_indices('/')
         .map(|(at, _)| &url[..at])
@@ -288,9 +287,8 @@ pub(super) fn discovered_issuer(source: &KeySource, iss: &str) -> Option<String>
     let own = Some(iss.trim_end_matches('/'))
         .filter(|it| parents.last().is_some_and(|origin| it.starts_with(&format!("{origin}/"))));
     own.into_iter().chain(parents).find_map(|base| {
-        let mut response =
-            agent.get(format!("{base}/.well-known/openid-configuration")).call().ok()?;
-        let body = response.body_mut().with_config().limit(limits::JWKS_MAX).read_to_vec().ok()?;
+        let request = HttpRequest::get(format!("{base}/.well-known/openid-configuration"));
+        let body = client.send_blocking(request, limits).ok()?.into_body().ok()?;
         let document: serde_json::Value = serde_json::from_slice(&body).ok()?;
         // The document for all tenants of Entra ID has a placeholder.
         let issuer = document["issuer"].as_str().filter(|it| !it.contains('{'))?;
@@ -313,29 +311,21 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
     KeySet::parse(text.as_bytes())
 }
 
-/// Builds an HTTP client for `url`. [ISS-9] Redirects MUST NOT be followed.
-pub(super) fn agent(url: &str, timeout: Duration) -> Agent {
-    HttpClientOptions {
-        program: "cmtpd",
-        timeout: Some(timeout),
-        follows_redirects: false,
-        uses_proxy: optional_proxy(url).is_some(),
-        // [ISS-9] Over TLS, the server's certificate must be valid.
-        uses_tls: url.starts_with("https:"),
-    }
-    .agent()
+/// Returns a client for a provider. [ISS-9] It follows no redirect, and verifies the server's certificate.
+pub(super) fn client() -> HttpClient {
+    HttpClient::new("cmtpd", optional_proxy())
 }
 
-fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
-    let mut response = agent.get(url).call()?;
+fn fetch(url: &str, timeout: Duration) -> Result<KeySet, KeySetError> {
+    let limits = HttpLimits { timeout, body_max: limits::JWKS_MAX };
+    let response = client().send_blocking(HttpRequest::get(url), limits)?;
     let status = response.status().as_u16();
     if status != 200 {
         return Err(KeySetError::Status { status });
     }
-    let body = response.body_mut().with_config().limit(limits::JWKS_MAX);
-    match body.read_to_vec() {
+    match response.into_body() {
         Ok(bytes) => KeySet::parse(&bytes),
-        Err(ureq::Error::BodyExceedsLimit(_)) => Err(KeySetError::TooLong),
+        Err(HttpError::TooLong { .. }) => Err(KeySetError::TooLong),
         Err(error) => Err(error.into()),
     }
 }

@@ -157,7 +157,7 @@ impl<'a> Issuer<'a> {
     /// Obtains and stores a certificate with a new key. An unfinished order is resumed.
     pub(crate) async fn issue(&self, host: &str) -> Result<Certificate, AcmeError> {
         let retry_after = RetryAfter::default();
-        let account = self.account(Client::new(&self.authority.url, retry_after.clone())).await?;
+        let account = self.account(Client::new(retry_after.clone())).await?;
         let result = self.issue_with(&account, host, &retry_after).await;
         let is_stuck = |error: &AcmeError| {
             error.may_be_of_order()

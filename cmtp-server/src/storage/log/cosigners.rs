@@ -3,11 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmtp_base::HttpClientOptions;
+use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest};
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, Growth, NoteSigner, SignedCheckpoint, VerifierKey};
-use ureq::Agent;
-use ureq::http::StatusCode;
+use hyper::StatusCode;
 
 use crate::config::WitnessSettings;
 use crate::proxy::optional_proxy;
@@ -36,7 +35,7 @@ pub(crate) trait MemberCosigners: Send {
 struct Cosigner {
     key: VerifierKey,
     url: String,
-    agent: Agent,
+    client: HttpClient,
     /// Our guess at the tree size that the witness knows. The witness corrects it.
     known: u64,
     /// Size of the last tree that it cosigned for us.
@@ -64,7 +63,7 @@ impl Cosigners {
         let cosigner = |it: &WitnessSettings| Cosigner {
             key: it.key.clone(),
             url: it.url.clone(),
-            agent: agent(&it.url),
+            client: HttpClient::new("cmtpd", optional_proxy()),
             known: 0,
             signed: 0,
             is_unproved: false,
@@ -240,9 +239,7 @@ impl Cosigner {
 
     fn post(&self, body: String, deadline: Instant) -> Result<(StatusCode, String), CosignError> {
         let url = format!("{}/add-checkpoint", self.url);
-        let request =
-            self.agent.post(&url).config().timeout_global(Some(time_left(deadline))).build();
-        Ok(read(request.send(body)?)?)
+        self.send(HttpRequest::post(url, "text/plain; charset=utf-8", body), deadline)
     }
 
     fn fetch_checkpoint(
@@ -251,9 +248,7 @@ impl Cosigner {
         deadline: Instant,
     ) -> Result<Option<SignedCheckpoint>, CosignError> {
         let url = format!("{}/{}/checkpoint", self.url, log_name(log.name()));
-        let request =
-            self.agent.get(&url).config().timeout_global(Some(time_left(deadline))).build();
-        match read(request.call()?)? {
+        match self.send(HttpRequest::get(url), deadline)? {
             (StatusCode::OK, note) => {
                 let note =
                     SignedCheckpoint::parse_foreign(&note).map_err(|_note| CosignError::NotOurs)?;
@@ -269,6 +264,20 @@ impl Cosigner {
             (StatusCode::NOT_FOUND, _) => Ok(None),
             (other, _) => Err(CosignError::Status { status: other.as_u16() }),
         }
+    }
+
+    fn send(
+        &self,
+        request: HttpRequest,
+        deadline: Instant,
+    ) -> Result<(StatusCode, String), CosignError> {
+        let limits = HttpLimits {
+            timeout: deadline.saturating_duration_since(Instant::now()),
+            // A witness may have several keys, and send a line for each.
+            body_max: SignedCheckpoint::FOREIGN_MAX as u64,
+        };
+        let (head, body) = self.client.send_blocking(request, limits)?.into_parts();
+        Ok((head.status, String::from_utf8_lossy(&body?).into_owned()))
     }
 
     /// Logs each change in the witness's status once.
@@ -290,36 +299,11 @@ impl Cosigner {
     }
 }
 
-/// Builds the HTTP client for a witness. It does not follow redirects.
-fn agent(url: &str) -> Agent {
-    HttpClientOptions {
-        program: "cmtpd",
-        timeout: None,
-        follows_redirects: false,
-        uses_proxy: optional_proxy(url).is_some(),
-        uses_tls: url.starts_with("https:"),
-    }
-    .agent()
-}
-
-fn read(
-    mut response: ureq::http::Response<ureq::Body>,
-) -> Result<(StatusCode, String), ureq::Error> {
-    let status = response.status();
-    // A witness may have several keys, and send a line for each.
-    let body = response.body_mut().with_config().limit(SignedCheckpoint::FOREIGN_MAX as u64);
-    Ok((status, body.read_to_string()?))
-}
-
-fn time_left(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
-}
-
 /// An error requesting a cosignature or a checkpoint from a witness.
 #[derive(Debug, thiserror::Error)]
 enum CosignError {
     #[error("{0}")]
-    Http(#[from] ureq::Error),
+    Http(#[from] HttpError),
     #[error("it responded with HTTP status {status}{}", hint(*status))]
     Status { status: u16 },
     #[error("{0}")]

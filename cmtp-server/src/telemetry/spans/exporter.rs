@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cmtp_base::HttpLimits;
 use cmtp_base::pem::{self, CertificateError, ReadFile};
-use cmtp_base::{http_agent, system_tls, tls_trusting};
+use hyper::{Request, Response, Uri};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
     ExporterBuildError, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT, Protocol, WithExportConfig,
@@ -16,9 +17,6 @@ use opentelemetry_otlp::{
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
-use ureq::Agent;
-use ureq::http::{Request, Response, Uri};
-use ureq::tls::TlsConfig;
 
 use crate::proxy::optional_proxy;
 use crate::telemetry::variables::variable;
@@ -42,10 +40,11 @@ pub(super) enum SettingError {
     Exporter(#[from] ExporterBuildError),
 }
 
-/// The exporter's HTTP client. It blocks the SDK's thread, which has no other work.
+/// The exporter's HTTP client.
 #[derive(Debug)]
 struct Collector {
-    agent: Agent,
+    client: cmtp_base::HttpClient,
+    limits: HttpLimits,
     /// Whether the last request has failed, so that an outage is logged once.
     is_failing: AtomicBool,
 }
@@ -60,23 +59,19 @@ impl Exporter {
         let millis = setting("TIMEOUT").and_then(|it| it.parse::<u32>().ok()).filter(|it| *it > 0);
         let timeout = millis
             .map_or(OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT, |it| Duration::from_millis(it.into()));
-        let config = Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(timeout))
-            .max_redirects(0)
-            .proxy(optional_proxy(url));
-        let config = match uri.scheme_str() {
-            Some("http") => config,
-            Some("https") => config.tls_config(tls(read)?),
+        let client = cmtp_base::HttpClient::new("cmtpd", optional_proxy());
+        let client = match (uri.scheme_str(), setting("CERTIFICATE")) {
+            (Some("https"), Some(file)) => client.trusting(pem::trusted(Path::new(&file), read)?),
+            (Some("http" | "https"), _) => client,
             _ => return Err(SettingError::Endpoint),
         };
-        let agent = http_agent(config.build());
+        let limits = HttpLimits { timeout, body_max: RESPONSE_MAX };
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_http()
             .with_protocol(Protocol::HttpBinary)
             .with_endpoint(url)
             .with_timeout(timeout)
-            .with_http_client(Collector { agent, is_failing: AtomicBool::new(false) })
+            .with_http_client(Collector { client, limits, is_failing: AtomicBool::new(false) })
             .build()?;
         tracing::info!(host = uri.host(), port = uri.port_u16(), "sending spans to a collector");
         Ok(Self(exporter))
@@ -84,15 +79,13 @@ impl Exporter {
 }
 
 impl Collector {
-    fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
-        let (head, spans) = request.into_parts();
-        let (head, mut body) = self.agent.run(Request::from_parts(head, &spans[..]))?.into_parts();
-        let body = body.with_config().limit(RESPONSE_MAX).read_to_vec()?;
-        Ok(Response::from_parts(head, body.into()))
+    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let (head, body) = self.client.send(request.into(), self.limits).await?.into_parts();
+        Ok(Response::from_parts(head, body?.into()))
     }
 
     /// Logs the start and the end of an outage.
-    fn report(&self, result: &Result<Response<Bytes>, ureq::Error>) {
+    fn report(&self, result: &Result<Response<Bytes>, HttpError>) {
         let error = match result {
             Ok(response) if response.status().is_success() => None,
             Ok(response) => Some(format!("it responds with {}", response.status())),
@@ -122,9 +115,9 @@ impl SpanExporter for Exporter {
 #[async_trait]
 impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let result = self.send(request);
+        let result = self.send(request).await;
         self.report(&result);
-        result.map_err(HttpError::from)
+        result
     }
 }
 
@@ -132,12 +125,6 @@ impl HttpClient for Collector {
 fn setting(name: &str) -> Option<String> {
     let of = |signal: &str| variable(&format!("OTEL_EXPORTER_OTLP_{signal}{name}"));
     of("TRACES_").or_else(|| of(""))
-}
-
-/// Trusts the certificates of the setting, or else the system's.
-fn tls(read: ReadFile) -> Result<TlsConfig, CertificateError> {
-    let Some(file) = setting("CERTIFICATE") else { return Ok(system_tls()) };
-    Ok(tls_trusting(&pem::trusted(Path::new(&file), read)?))
 }
 
 /// Maximum bytes of a collector's response, as in the exporter's own clients.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cmtp_base::{Proxy, ProxyError, ProxyUse};
 use cmtp_client::door::spell_handshake;
 use cmtp_spec::{BusAuth, limits};
 use hyper::body::Incoming;
@@ -22,7 +23,6 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use ureq::Proxy;
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
 use crate::proxy::optional_proxy;
@@ -139,8 +139,8 @@ enum Ending {
 #[derive(Clone)]
 pub(super) struct Server {
     address: ServerAddress,
-    /// Only an external route can have one.
-    proxy: Option<Proxy>,
+    /// Only an external route can have one. An unusable one fails each connection.
+    proxy: Option<Result<Box<Proxy>, ProxyError>>,
     /// Set for one of the servers of a host name.
     pub(super) endpoint: Option<Endpoint>,
     /// The value of the `host` header.
@@ -167,9 +167,10 @@ impl Server {
         let is_tls = route.bus_auth() == BusAuth::HTTPS;
         let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
         let is_external = route.api.as_ref().is_some_and(|api| api.is_external);
+        let uses = if is_external { optional_proxy() } else { ProxyUse::Never };
         let open = |server| {
             let server = Self::new(server, tls.as_ref(), settings.server_name())?;
-            let proxy = is_external.then(|| optional_proxy(&server.name)).flatten();
+            let proxy = uses.proxy_for(&server.name).transpose().map(|it| it.map(Box::new));
             Ok(Self { proxy, ..server })
         };
         servers.iter().map(open).collect()
@@ -271,7 +272,8 @@ impl Server {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
                     let stream = match &self.proxy {
-                        Some(proxy) => {
+                        Some(Err(error)) => return Err(io::Error::other(error.clone())),
+                        Some(Ok(proxy)) => {
                             Box::pin(tunnel::connect(proxy, host, *port, deadline)).await?
                         }
                         None => {

@@ -40,10 +40,7 @@ pub(super) async fn connect(
                 {
                     endpoint.prefer(*address);
                 }
-                stream.set_nodelay(true)?;
-                // A quiet stream would otherwise outlive a host that has vanished.
-                let probes = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-                SockRef::from(&stream).set_tcp_keepalive(&probes.with_retries(KEEPALIVE_PROBES))?;
+                configure(&stream)?;
                 return Ok(stream);
             }
             Ok(Err(error)) => last = error,
@@ -51,6 +48,14 @@ pub(super) async fn connect(
         }
     }
     Err(last)
+}
+
+/// Sets the options of a new connection.
+pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    // A quiet stream would otherwise outlive a host that has vanished.
+    let probes = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    SockRef::from(stream).set_tcp_keepalive(&probes.with_retries(KEEPALIVE_PROBES))
 }
 
 fn no_address() -> io::Error {

@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
+use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{LoginText, Parties};
 use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use serde_json::Value;
-use ureq::http::Response;
-use ureq::{Agent, Body};
 
 use super::{ExpectedLogin, Irma, public_key, verify};
 use crate::access::issuers::error::{IssuerError, IssuerRefusal};
 use crate::access::issuers::keys::KeySetError;
-use crate::access::issuers::source::agent;
+use crate::access::issuers::source::client;
 use crate::clock::Micros;
 use crate::config::IrmaSettings;
 
@@ -27,7 +26,7 @@ pub struct IrmaCheck(Irma);
 pub enum IrmaServerError {
     /// The server is unreachable.
     #[error("can't reach the server: {0}")]
-    Http(#[from] ureq::Error),
+    Http(#[from] HttpError),
     /// The server's key is not the configured one.
     #[error(
         "the server's /publickey is not the key in `key`; check `url` and the server's jwt_privkey"
@@ -80,8 +79,9 @@ impl IrmaCheck {
     /// [`IrmaServerError`] for the first check that fails.
     pub fn probe(&self, now: u64) -> Result<(), IrmaServerError> {
         let (irma, url) = (&self.0, &self.0.settings.url);
-        let agent = agent(url, TIMEOUT);
-        let response = agent.get(format!("{url}/publickey")).call()?;
+        let client = client();
+        let response =
+            client.send_blocking(HttpRequest::get(format!("{url}/publickey")), LIMITS)?;
         if response.status() != 200 {
             return Err(IrmaServerError::NoKey { status: response.status().as_u16() });
         }
@@ -91,13 +91,13 @@ impl IrmaCheck {
         // No persona has this key, so a signature of this text is useless.
         let nobody = PublicKey([0; 32]);
         let login = LoginText::new(&Parties { exporter: [0; 32], node: nobody, persona: nobody });
-        match self.try_session(&agent, "application/json", &irma.request(&login).to_string()) {
+        match self.try_session(&client, "application/json", irma.request(&login).to_string()) {
             Ok(_) => return Err(IrmaServerError::Open),
             Err(IrmaServerError::Rejected { .. }) => {}
             Err(error) => return Err(error),
         }
         let request = irma.session(&login, Micros(now).seconds()).map(|it| it.request);
-        let result = self.try_session(&agent, "text/plain", &request.unwrap_or_default())?;
+        let result = self.try_session(&client, "text/plain", request.unwrap_or_default())?;
         // The status is checked after the issuer, the signature and the times.
         match self.verify(&[result.trim()], &ExpectedLogin::default(), now) {
             Err(rejection) if rejection.error != IssuerError::IrmaStatus => {
@@ -127,12 +127,13 @@ impl IrmaCheck {
     /// Starts a session, cancels it, and returns its unfinished result.
     fn try_session(
         &self,
-        agent: &Agent,
-        kind: &str,
-        body: &str,
+        client: &HttpClient,
+        kind: &'static str,
+        body: String,
     ) -> Result<String, IrmaServerError> {
         let url = format!("{}/session", self.0.settings.url);
-        let response = agent.post(&url).content_type(kind).send(body)?;
+        let send = |request| client.send_blocking(request, LIMITS);
+        let response = send(HttpRequest::post(&url, kind, body))?;
         let status = response.status().as_u16();
         let body: Value = serde_json::from_str(&text(response)?).unwrap_or_default();
         let Some(token) = body["token"].as_str().filter(|_| status == 200) else {
@@ -140,16 +141,15 @@ impl IrmaCheck {
             let description = description.unwrap_or_default().chars().take(200).collect();
             return Err(IrmaServerError::Rejected { status, description });
         };
-        let result = agent.get(format!("{url}/{token}/result-jwt")).call().and_then(text);
+        let result = send(HttpRequest::get(format!("{url}/{token}/result-jwt"))).and_then(text);
         // An abandoned session also times out.
-        let _cancelled = agent.delete(format!("{url}/{token}")).call();
+        let _cancelled = send(HttpRequest::delete(format!("{url}/{token}")));
         Ok(result?)
     }
 }
 
-fn text(mut response: Response<Body>) -> Result<String, ureq::Error> {
-    response.body_mut().with_config().limit(BODY_MAX).lossy_utf8(true).read_to_string()
+fn text(response: HttpResponse) -> Result<String, HttpError> {
+    Ok(String::from_utf8_lossy(&response.into_body()?).into_owned())
 }
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-const BODY_MAX: u64 = 64 * 1024;
+const LIMITS: HttpLimits = HttpLimits { timeout: Duration::from_secs(10), body_max: 64 * 1024 };

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use axum::Router;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::routing::get;
+use cmtp_base::{HttpClient, HttpLimits, HttpRequest, ProxyUse};
 use cmtp_client::Channel;
 use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore};
 use cmtp_codec::{PublicKey, Unverified, Verdict};
 use cmtp_spec::binding;
 use tokio::net::TcpListener;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use ureq::Agent;
 
 use crate::terminal::note;
 
@@ -72,28 +72,32 @@ pub(super) async fn call_through_door(
     let server = HttpServer::start(gateway.loopback_router()).await?;
     let door = server.address;
 
-    let response = spawn_blocking(move || http_get(&format!("http://{door}{PATH}"))).await??;
+    let (headers, body) =
+        fetch(&http_client(), HttpRequest::get(format!("http://{door}{PATH}"))).await?;
+    let id = headers.get("cmtp-message-id").context("the response has no message id")?.to_str()?;
+    let body = String::from_utf8(body)?;
     server.stop().await?;
     gateway.close().await;
     channel.close().await;
 
-    let proof = fs::read(directory.path().join(format!("{}.cmtp", response.message_id)))?;
-    verify_proof(&proof, node, PATH, &response.body)?;
-    Ok(ProvenCall { address: door, body: response.body, proof_size: proof.len() })
+    let proof = fs::read(directory.path().join(format!("{id}.cmtp")))?;
+    verify_proof(&proof, node, PATH, &body)?;
+    Ok(ProvenCall { address: door, body, proof_size: proof.len() })
 }
 
-struct HttpResponse {
-    message_id: String,
-    body: String,
+/// Returns an HTTP client that knows nothing about CMTP.
+pub(super) fn http_client() -> HttpClient {
+    HttpClient::new("cmtpd-demo", ProxyUse::Never)
 }
 
-/// Sends a request as an HTTP client that knows nothing about CMTP.
-fn http_get(url: &str) -> anyhow::Result<HttpResponse> {
-    let config = Agent::config_builder().proxy(None).timeout_global(Some(TIMEOUT));
-    let mut response = config.build().new_agent().get(url).call()?;
-    let id = response.headers().get("cmtp-message-id").context("the response has no message id")?;
-    let message_id = id.to_str()?.to_owned();
-    Ok(HttpResponse { message_id, body: response.body_mut().read_to_string()? })
+/// Returns the headers and the body of a successful response.
+pub(super) async fn fetch(
+    client: &HttpClient,
+    request: HttpRequest,
+) -> anyhow::Result<(HeaderMap, Vec<u8>)> {
+    let (head, body) = client.send(request, LIMITS).await?.into_parts();
+    ensure!(head.status.is_success(), "the response has the status {}", head.status);
+    Ok((head.headers, body?))
 }
 
 /// Checks that `node` signed a request for `path` together with the `body` that the client got.
@@ -117,4 +121,4 @@ pub(super) fn verify_proof(
 pub(super) const NAME: &str = "orders";
 pub(super) const PATH: &str = "/v1/orders/7";
 const ORDER: &str = r#"{"id": 7, "status": "shipped"}"#;
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+const LIMITS: HttpLimits = HttpLimits { timeout: Duration::from_secs(60), body_max: 10 << 20 };

@@ -1,25 +1,25 @@
 //! The demo's node with an HTTPS listener, and a call to it with an API key.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fs, io};
 
 use anyhow::Context;
+use axum::http::{Method, Request};
+use bytes::Bytes;
+use cmtp_base::pem;
 use cmtp_client::{PublicKey, text};
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::{Https, prepare_apis};
 use cmtp_server::{ApiKey, ApiKeyFile, Bus, Config, ConsoleSettings};
-use rustls::crypto::aws_lc_rs;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tokio::task::{JoinHandle, spawn_blocking};
-use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use tokio::task::JoinHandle;
 
 use crate::demo::RunningNode;
-use crate::demo::api::{NAME, PATH, ProvenCall, TIMEOUT, verify_proof};
+use crate::demo::api::{NAME, PATH, ProvenCall, fetch, http_client, verify_proof};
 use crate::peer::policies::write_readable;
 
 /// A node in this process that serves one API over QUIC and HTTPS, and its console, on free loopback ports.
@@ -96,35 +96,22 @@ impl HttpsNode {
         path: &'static str,
         body: Option<&'static str>,
     ) -> anyhow::Result<HttpsCall> {
-        let agent = self.http_client()?;
+        let client = http_client().trusting(pem::trusted(&self.certificate, pem::read)?);
         let origin = format!("https://localhost:{}", self.address.port());
         let bearer = format!("Bearer {}", self.key);
-        let call = spawn_blocking(move || {
-            let get = |url: String| agent.get(url).header("authorization", &bearer).call();
-            let url = format!("{origin}{path}");
-            let mut response = match body {
-                Some(body) => agent.post(url).header("authorization", &bearer).send(body)?,
-                None => get(url)?,
-            };
-            let body = response.body_mut().read_to_string()?;
-            let link =
-                response.headers().get("cmtp-proof").context("the response has no proof link")?;
-            let proof = get(format!("{origin}{}", link.to_str()?))?.body_mut().read_to_vec()?;
-            anyhow::Ok(HttpsCall { body, proof })
-        });
-        let call = call.await??;
+        let request = |path: &str, body: Option<&'static str>| {
+            Request::builder()
+                .method(if body.is_some() { Method::POST } else { Method::GET })
+                .uri(format!("{origin}{path}"))
+                .header("authorization", &bearer)
+                .body(Bytes::from(body.unwrap_or_default()))
+        };
+        let (headers, body) = fetch(&client, request(path, body)?.into()).await?;
+        let link = headers.get("cmtp-proof").context("the response has no proof link")?.to_str()?;
+        let (_, proof) = fetch(&client, request(link, None)?.into()).await?;
+        let call = HttpsCall { body: String::from_utf8(body)?, proof };
         verify_proof(&call.proof, self.running.node.did(), path, &call.body)?;
         Ok(call)
-    }
-
-    /// Returns a client that trusts the node's certificate, and knows nothing about CMTP.
-    fn http_client(&self) -> anyhow::Result<Agent> {
-        let roots = vec![Certificate::from_pem(&fs::read(&self.certificate)?)?];
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()));
-        let config = Agent::config_builder().proxy(None).timeout_global(Some(TIMEOUT));
-        Ok(config.tls_config(tls.build()).build().new_agent())
     }
 
     /// Stops the node, and removes its directory.

@@ -8,14 +8,14 @@ use std::time::Duration;
 use axum::http::response::Parts;
 use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
-use cmtp_base::{HttpClientOptions, proxy_for};
+use cmtp_base::{HttpLimits, ProxyUse};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use parking_lot::Mutex;
 
 /// The HTTP client that the rest of the node uses, with the system's roots and proxy.
 pub(super) struct Client {
-    agent: ureq::Agent,
+    http: cmtp_base::HttpClient,
     retry_after: RetryAfter,
 }
 
@@ -34,15 +34,8 @@ pub(super) struct HttpError {
 }
 
 impl Client {
-    pub(super) fn new(directory: &str, retry_after: RetryAfter) -> Self {
-        let options = HttpClientOptions {
-            program: "cmtpd",
-            timeout: Some(REQUEST_TIMEOUT),
-            follows_redirects: false,
-            uses_proxy: proxy_for(directory).is_some(),
-            uses_tls: true,
-        };
-        Self { agent: options.agent(), retry_after }
+    pub(super) fn new(retry_after: RetryAfter) -> Self {
+        Self { http: cmtp_base::HttpClient::new("cmtpd", ProxyUse::AnyScheme), retry_after }
     }
 }
 
@@ -51,23 +44,16 @@ impl HttpClient for Client {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
-        let agent = self.agent.clone();
+        let http = self.http.clone();
         let retry_after = self.retry_after.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let is_post = head.method == Method::POST;
             let Ok(body) = body.collect().await.map(|body| body.to_bytes());
-            let send = move || {
-                let response = match body.is_empty() {
-                    true => agent.run(Request::from_parts(head, ()))?,
-                    false => agent.run(Request::from_parts(head, &body[..]))?,
-                };
-                let (head, mut body) = response.into_parts();
-                Ok::<_, ureq::Error>((head, body.read_to_vec()?))
-            };
-            let sent = tokio::task::spawn_blocking(send).await;
-            let sent = sent.map_err(|error| instant_acme::Error::Other(error.into()))?;
-            let (head, body) = sent.map_err(|error| instant_acme::Error::Other(error.into()))?;
+            let failed = |error: cmtp_base::HttpError| instant_acme::Error::Other(error.into());
+            let sent = http.send(Request::from_parts(head, body).into(), LIMITS).await;
+            let (head, body) = sent.map_err(failed)?.into_parts();
+            let body = body.map_err(failed)?;
             if let Some(error) = HttpError::of(&head, &body, is_post) {
                 return Err(instant_acme::Error::Other(error.into()));
             }
@@ -114,4 +100,4 @@ impl fmt::Display for HttpError {
     }
 }
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const LIMITS: HttpLimits = HttpLimits { timeout: Duration::from_secs(30), body_max: 10 << 20 };

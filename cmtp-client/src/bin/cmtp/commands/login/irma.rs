@@ -7,8 +7,8 @@ use cmtp_client::program::Shutdown;
 use cmtp_client::{PrintableJson, printable};
 use cmtp_codec::session::LoginText;
 use cmtp_codec::session::v1::IrmaSession;
+use http::Uri;
 use serde_json::{Value, json};
-use ureq::http::Uri;
 
 use super::provider_http::ProviderHttp;
 use super::{qr, unverified_claims};

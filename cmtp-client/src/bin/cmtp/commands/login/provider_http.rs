@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_base::{HttpClientOptions, proxy_for};
+use cmtp_base::{HttpClient, HttpLimits, HttpRequest, ProxyUse};
 use cmtp_client::printable;
 use cmtp_codec::http::is_loopback_host;
+use http::Uri;
 use serde_json::Value;
-use ureq::http::{Method, Request, Uri};
 
 use crate::exit::{Failure, Outcome};
 
@@ -26,7 +26,7 @@ pub(super) struct Response {
 
 impl ProviderHttp {
     pub(super) async fn get(self, url: &str) -> Outcome<Response> {
-        self.send(Method::GET, url, None).await
+        self.send(url, HttpRequest::get(url)).await
     }
 
     pub(super) async fn post(
@@ -35,11 +35,11 @@ impl ProviderHttp {
         content_type: &'static str,
         body: String,
     ) -> Outcome<Response> {
-        self.send(Method::POST, url, Some((content_type, body))).await
+        self.send(url, HttpRequest::post(url, content_type, body)).await
     }
 
     pub(super) async fn delete(self, url: &str) -> Outcome<Response> {
-        self.send(Method::DELETE, url, None).await
+        self.send(url, HttpRequest::delete(url)).await
     }
 
     /// [ISS-18] Parses a URL that MUST use TLS, unless provider and node are both on loopback.
@@ -59,17 +59,11 @@ impl ProviderHttp {
         Ok(uri)
     }
 
-    async fn send(
-        self,
-        method: Method,
-        url: &str,
-        body: Option<(&'static str, String)>,
-    ) -> Outcome<Response> {
+    async fn send(self, url: &str, request: HttpRequest) -> Outcome<Response> {
         let uri = self.check(url).map_err(Failure::no_node)?;
         // A path may have a session's secret token, so errors name only the host.
         let host = uri.authority().map(ToString::to_string).unwrap_or_default();
-        let sent = tokio::task::spawn_blocking(move || exchange(method, uri, body)).await;
-        let response = sent.map_err(anyhow::Error::from).and_then(|it| it);
+        let response = exchange(request).await;
         response.with_context(|| format!("identity provider at {host}")).map_err(Failure::no_node)
     }
 }
@@ -96,28 +90,16 @@ impl Response {
     }
 }
 
-fn exchange(method: Method, uri: Uri, body: Option<(&str, String)>) -> anyhow::Result<Response> {
-    let agent = HttpClientOptions {
-        program: "cmtp",
-        timeout: Some(TIMEOUT),
-        follows_redirects: false,
-        uses_proxy: proxy_for(&uri.to_string()).is_some(),
-        uses_tls: uri.scheme_str() == Some("https"),
-    }
-    .agent();
-    let request = Request::builder().method(method).uri(uri);
-    let mut response = match body {
-        Some((kind, body)) => agent.run(request.header("content-type", kind).body(body)?)?,
-        None => agent.run(request.body(())?)?,
-    };
+async fn exchange(request: HttpRequest) -> anyhow::Result<Response> {
+    let limits = HttpLimits { timeout: TIMEOUT, body_max: BODY_MAX };
+    let response = HttpClient::new("cmtp", ProxyUse::AnyScheme).send(request, limits).await?;
     // [ISS-18] A client MUST NOT follow redirects.
     ensure!(
         !response.status().is_redirection(),
         "it responded with a redirect, which is not followed"
     );
-    let body =
-        response.body_mut().with_config().limit(BODY_MAX).lossy_utf8(true).read_to_string()?;
-    Ok(Response { status: response.status().as_u16(), body })
+    let status = response.status().as_u16();
+    Ok(Response { status, body: String::from_utf8_lossy(&response.into_body()?).into_owned() })
 }
 
 const TIMEOUT: Duration = Duration::from_secs(20);
