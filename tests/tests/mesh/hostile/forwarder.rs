@@ -183,7 +183,8 @@ async fn peer_cannot_pass_for_the_listener() {
     bank.kill();
     let verdict = Verdict::of(bank.data(), &bank.did, "");
     verdict.assert_sound();
-    assert_eq!(verdict.count("signed-by-caller"), verdict.count("signed-by-forwarder"));
+    // No origin counts as recorded by the node. The further one is the node's own login.
+    assert_eq!(verdict.count("signed-by-caller"), verdict.count("signed-by-forwarder") + 1);
 }
 
 #[tokio::test]
