@@ -777,7 +777,6 @@ mod tests {
         for text in [
             format!("\u{feff}{clean}"),
             clean.replace('\n', "\r\n"),
-            clean.replace('\n', "\r"),
             clean.replace('\n', " \t\n\n"),
             clean.trim_end().to_owned(),
         ] {
@@ -790,8 +789,8 @@ mod tests {
         let utf16: Vec<u8> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (bytes, expected) in [
             (&utf16[..], "UTF-16"),
-            (b"a = 1\n# caf\xe9", "line 2: it is not UTF-8"),
-            (b"{\\rtf1", "a rich-text file"),
+            (b"a = 1\n# caf\xe9", "line 2: not UTF-8"),
+            (b"a = 1\rb = 2", "line 1: has a carriage return"),
         ] {
             let message = read(bytes).unwrap_err().to_string();
             assert!(message.contains("node.toml: ") && message.contains(expected), "{message}");

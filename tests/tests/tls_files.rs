@@ -74,7 +74,7 @@ fn nats_reads_and_verifies_certificates_as_http_routes_do() {
         (&signed, "ca=mail.pem", BadFile("mail.pem: its trust settings forbid")),
         (&signed, "ca=rejected.pem", BadFile("rejected.pem: its trust settings forbid")),
         (&signed, "ca=mixed.pem", Rejected("UnknownIssuer")),
-        (&signed, "ca=utf16.pem", BadFile("utf16.pem: it is text in UTF-16")),
+        (&signed, "ca=utf16.pem", Connects),
         (&signed, "ca=ca.der", BadFile("ca.der: it is not PEM")),
         (&signed, "ca=cut.pem", BadFile("cut.pem: its certificate is damaged")),
         (&signed, "ca=ca.key", BadFile("ca.key: there is no certificate")),

@@ -94,9 +94,10 @@ impl HttpsNode {
     pub async fn open(url: &HttpsUrl, options: HttpsOptions) -> Result<Self, HttpsError> {
         let token = match options.token.as_deref().map(str::trim).filter(|it| !it.is_empty()) {
             None => Token::None,
-            Some(token) => token
-                .strip_prefix('@')
-                .map_or_else(|| Token::Fixed(text::token(token)), |it| Token::InFile(it.into())),
+            Some(token) => token.strip_prefix('@').map_or_else(
+                || Token::Fixed(text::value(token).to_owned()),
+                |it| Token::InFile(it.into()),
+            ),
         };
         token.add_to(&mut HeaderMap::new())?;
         let client = new_client(url)?;
@@ -276,9 +277,9 @@ impl Token {
             Self::None => return Ok(()),
             Self::Fixed(token) => token.clone(),
             Self::InFile(path) => {
-                let token = text::token(
-                    &text::read(path, limits::OUTSIDE_TOKEN_MAX).map_err(|it| invalid(&it))?,
-                );
+                let file =
+                    text::read(path, limits::OUTSIDE_TOKEN_MAX).map_err(|it| invalid(&it))?;
+                let token = text::value(&file).to_owned();
                 if token.is_empty() {
                     return Err(invalid(&format_args!("{} is empty", path.display())));
                 }

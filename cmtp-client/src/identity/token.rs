@@ -27,12 +27,12 @@ pub struct Token {
 }
 
 impl Token {
-    /// Parses a token. Ignores quotes, line breaks, and a `Bearer` or `CMTP_TOKEN=` prefix.
+    /// Parses a token. Ignores whitespace and quotes around it.
     ///
     /// # Errors
     /// [`TokenError`] if the token is empty or too long.
     pub fn new(text: &str) -> Result<Self, TokenError> {
-        let text = &text::token(text);
+        let text = text::value(text);
         // [FRM-18] A token MUST NOT be empty or longer than `token-max`.
         if text.is_empty() {
             return Err(TokenError::Empty);
@@ -186,20 +186,9 @@ mod tests {
     }
 
     #[test]
-    fn token_is_cleaned_of_copy_and_paste_artifacts() {
+    fn whitespace_and_quotes_around_a_token_are_ignored() {
         let clean = Token::new("e30.e30.c2-n_").unwrap();
-        for copied in [
-            "e30.e30.c2-n_\r\n",
-            "\u{feff}e30.e30.c2-n_",
-            "\"e30.e30.c2-n_\"\n",
-            "Bearer e30.e30.c2-n_",
-            "Authorization: bearer e30.e30.c2-n_",
-            "CMTP_TOKEN=e30.e30.c2-n_",
-            "export CMTP_TOKEN='e30.e30.c2-n_'",
-            "$env:CMTP_TOKEN = \"e30.e30.c2-n_\"",
-            "CMTP_TOKEN=\"Bearer e30.e30.c2-n_\"",
-            "e30.e3\n0.c2-n_\n",
-        ] {
+        for copied in ["e30.e30.c2-n_\r\n", "\u{feff}e30.e30.c2-n_", "\"e30.e30.c2-n_\"\n"] {
             assert_eq!(Token::new(copied).unwrap(), clean, "{copied}");
         }
     }

@@ -1,10 +1,11 @@
 //! The latest key list of each known node, used to detect replaced keys.
 
-use std::fs;
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::text::{Line, LineReader};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
@@ -59,17 +60,19 @@ impl KnownKeys {
     /// # Errors
     /// Any I/O error. Invalid lines are skipped.
     pub fn all(&self) -> io::Result<Vec<Arc<Verified<KeyList>>>> {
-        let text = match fs::read(self.0.file(FILE)) {
+        let mut lines = match File::open(self.0.file(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            read => read?,
+            file => LineReader::new(file?, usize::MAX),
         };
-        let lists = text.split(|&byte| byte == b'\n').filter_map(|line| {
-            // Tolerate a byte-order mark. Skipping the line would forget that a key was replaced.
-            let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
-            let bytes = HEXLOWER_PERMISSIVE.decode(line.trim_ascii()).ok()?;
+        let parse = |line: &Line| {
+            let bytes = HEXLOWER_PERMISSIVE.decode(line.text().ok()?.trim().as_bytes()).ok()?;
             KeyList::from_bytes(bytes).ok()?.verify().ok()
-        });
-        Ok(lists.map(Arc::new).collect())
+        };
+        let mut lists = Vec::new();
+        while let Some(line) = lines.read_line()? {
+            lists.extend(parse(&line).map(Arc::new));
+        }
+        Ok(lists)
     }
 }
 
@@ -86,6 +89,8 @@ const FILE: &str = "known_keys";
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use std::fs;
+
     use cmtp_codec::{ListedKey, SigningKey};
     use cmtp_spec::KeyUse;
 

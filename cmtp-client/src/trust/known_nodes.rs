@@ -281,8 +281,8 @@ mod tests {
         assert!(text.starts_with("# mine\na:1 did:key:"), "{text}");
         let twice = read(&format!("h:1 {did} 3\nh:1 {} 0\n", node(2, 0).root)).unwrap_err();
         assert!(matches!(twice, KnownNodesError::Twice { line: 2, .. }), "{twice}");
-        fs::write(home.file(FILE), b"\xff\xfeh\0").unwrap();
+        fs::write(home.file(FILE), b"h\0").unwrap();
         let message = KnownNodes::load(&home).unwrap_err().to_string();
-        assert!(message.contains("known_nodes: it is text in UTF-16"), "{message}");
+        assert!(message.contains("known_nodes: line 1: has a NUL byte"), "{message}");
     }
 }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::Command;
 
 use cmtp_tests::clock::Clock;
-use cmtp_tests::{Home, Running, signal};
+use cmtp_tests::{Home, Running, assert_has, signal};
 use serde_json::{Value, json};
 
 use super::{Scene, append, next_with};
@@ -14,9 +14,8 @@ use super::{Scene, append, next_with};
 fn files_from_editors_and_spreadsheets_give_the_same_writes() {
     let scene = Scene::new("");
     let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-    let files: [(Vec<u8>, &str); 9] = [
+    let files: [(Vec<u8>, &str); 8] = [
         (wide("\u{feff}id\ttarget\tbody\r\n1\t0xSW:0x001:a\t\"Zoë, M\"\r\n"), "Zoë, M"),
-        ("0;0xS:echo\r1;0xSW:0x001:a;mac\r".into(), "mac"),
         ("sep=;\nBody;Target;ID\nreversed;0xSW:0x001:a;1\n;;\n".into(), "reversed"),
         ("id;target;body;remarks\n1;0xSW:0x001:a;extra;checked\n".into(), "extra"),
         ("id;target;body;\n1;0xSW:0x001:a;trailing;\n".into(), "trailing"),
@@ -92,6 +91,50 @@ fn invalid_lines_get_an_outcome_and_a_warning() {
     lines.sort_unstable();
     assert_eq!(lines, [1, 2, 4, 5].map(Some));
     assert_eq!(scene.run(&["--from", "1"]).0, Some(0));
+}
+
+#[test]
+fn a_record_that_is_not_text_is_invalid_as_a_whole() {
+    let scene = Scene::new(
+        "id,target,body\n1,0xSW:0x001:a,x\0\n2,0xSW:0x001:a,x\ry\n\
+         3,0xSW:0x001:a,\"x\n\0\n4,0xSW:0x001:a,quoted\n\"\n5,0xS:echo\n",
+    );
+    assert_has(
+        &scene.drain(),
+        &[
+            "line 2: has a NUL byte",
+            "line 3: has a carriage return",
+            "line 4: has a NUL byte",
+            "1 request succeeded",
+            "3 invalid lines",
+        ],
+    );
+}
+
+#[tokio::test]
+async fn a_followed_file_whose_lines_end_with_cr_is_reported() {
+    let scene = Scene::new("id;target\r1;0xS:echo\r");
+    let (_miner, mut events) = (scene.follow(&[]), scene.watch());
+    let outcome = next_with(&mut events, "line").await;
+    assert_has(outcome["wrong"].as_str().unwrap(), &["has a carriage return"]);
+    append(&scene.queue, "\n2;0xS:echo\n");
+    assert_eq!(next_with(&mut events, "line").await["id"], "2");
+}
+
+#[test]
+fn a_file_in_utf16_is_resumed() {
+    let scene = Scene::new("");
+    for (run, order) in [u16::to_le_bytes, u16::to_be_bytes].into_iter().enumerate() {
+        let mut text = "\u{feff}body,target\r\n".to_owned();
+        // The first characters have the byte of LF.
+        for (value, options) in [(format!("上Ċ{run}"), &["--from", "1"][..]), ("Zoë".into(), &[])]
+        {
+            text += &format!("{value},0xSW:0x001:a\r\n");
+            fs::write(&scene.queue, Vec::from_iter(text.encode_utf16().flat_map(order))).unwrap();
+            assert_has(&scene.run(options).1, &["1 request succeeded"]);
+            assert_eq!(scene.cmtp("get", "0x001:a", &[]), value);
+        }
+    }
 }
 
 #[test]

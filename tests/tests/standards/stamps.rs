@@ -252,7 +252,7 @@ fn a_copy_keeps_its_timestamps_and_a_wrong_clock_gets_a_warning() {
     assert_eq!(shop.verify_stamp(&copy).succeeded().out().matches("existed by").count(), 2);
     assert_has(
         &shop.verify(&(copy + ".stamp"), &[]).exited(4).err(),
-        &["this is a timestamp file"],
+        &["lacks the magic bytes of a proof"],
     );
     shop.authority.set_mode("tsa 20900101000000");
     assert_has(

@@ -15,13 +15,12 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Returns variants of `text` as left by Notepad, an old Mac, an editor and a careless copy.
+/// Returns variants of `text` as left by Notepad, an editor and a careless copy.
 fn as_saved(text: &str) -> Vec<String> {
     vec![
         format!("\u{feff}{text}"),
         text.replace('\n', "\r\n"),
         format!("\u{feff}{}", text.replace('\n', "\r\n")),
-        text.replace('\n', "\r"),
         text.replace('\n', " \n"),
         format!("{text}\n\n"),
         text.trim_end().to_owned(),
@@ -72,12 +71,7 @@ fn token_is_accepted_as_pasted() {
     let call = |token: &str| {
         home.cmtp(["call", &node.url("0xS:echo"), "--data", "hello", "--token", token])
     };
-    for text in as_saved(&format!("{token}\n")).into_iter().chain([
-        format!("\"{token}\""),
-        format!("Bearer {token}"),
-        format!("CMTP_TOKEN={token}"),
-        format!("{}\n{}\n", &token[..76], &token[76..]),
-    ]) {
+    for text in as_saved(&format!("{token}\n")).into_iter().chain([format!("\"{token}\"")]) {
         fs::write(&file, &text).unwrap();
         assert_eq!(call(&format!("@{}", path(&file))).succeeded().out(), "hello", "{text:?}");
         assert_eq!(call(&text).succeeded().out(), "hello", "{text:?}");
@@ -87,9 +81,7 @@ fn token_is_accepted_as_pasted() {
     let refused = command.output().expect("cmtp starts");
     assert!(refused.both().contains("CMTP_TOKEN is not valid UTF-8"), "{}", refused.both());
     fs::write(&file, utf16(&token)).unwrap();
-    let refused = call(&format!("@{}", path(&file)));
-    refused.exited(2);
-    assert!(refused.both().contains("token: it is text in UTF-16"), "{}", refused.both());
+    assert_eq!(call(&format!("@{}", path(&file))).succeeded().out(), "hello");
 }
 
 #[test]
@@ -119,8 +111,7 @@ fn root_words_are_accepted_as_written_down() {
     ] {
         assert_eq!(restore(text.as_bytes()).succeeded().out().trim(), home.did, "{text}");
     }
-    let refused = restore(&utf16(&words.join(" ")));
-    assert!(refused.both().contains("standard input: it is text in UTF-16"), "{}", refused.both());
+    assert_eq!(restore(&utf16(&words.join(" "))).succeeded().out().trim(), home.did);
 }
 
 #[test]
@@ -147,7 +138,7 @@ fn operator_files_are_read_as_saved() {
         assert_eq!(issuer().succeeded().out(), listed, "{text:?}");
     }
     fs::write(at("keys.json"), utf16(keys)).unwrap();
-    assert!(check().both().contains("keys.json: it is text in UTF-16"), "{}", check().both());
+    assert_eq!(issuer().succeeded().out(), listed);
 }
 
 #[test]
@@ -208,7 +199,7 @@ fn unreadable_known_nodes_are_not_treated_as_empty() {
         home.cmtp(["verify", path(&answer)]).succeeded();
     }
     for (bytes, says) in [
-        (utf16(&clean), "known_nodes: it is text in UTF-16"),
+        (utf16(&clean).split_off(2), "known_nodes: line 1: has a NUL byte"),
         (format!("# mine\n{}", clean.replace(' ', ";")).into_bytes(), "known_nodes, line 2"),
     ] {
         fs::write(&known, bytes).unwrap();

@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use webpki::anchor_from_trusted_cert;
 
-use crate::text::{self, NotText, TextError, TextFault};
+use crate::text::{self, LineFault, NotText, TextError, TextFault};
 
 /// A function that reads a text file of at most the given size.
 pub type ReadFile = fn(&Path, u64) -> Result<String, TextError>;
@@ -45,7 +45,7 @@ pub fn read(path: &Path, max: u64) -> Result<String, TextError> {
             .filter(|it| it.contains("-----BEGIN"))
     };
     text::read(path, max).or_else(|error| match error.fault {
-        TextFault::NotText(NotText::Encoding { .. }) => read_lossy().ok_or(error),
+        TextFault::NotText(NotText { fault: LineFault::NotUtf8, .. }) => read_lossy().ok_or(error),
         _ => Err(error),
     })
 }
@@ -150,8 +150,9 @@ pub fn client_key(
 /// line break.
 fn read_pem(path: &Path, read_file: ReadFile) -> Result<String, CertificateError> {
     let text = read_file(path, FILE_MAX).map_err(|error| match error.fault {
-        TextFault::NotText(NotText::Encoding { .. }) => {
-            let cause = "it is not PEM; convert a DER or PKCS #12 file with openssl".to_owned();
+        TextFault::NotText(NotText { fault: LineFault::NotUtf8 | LineFault::Nul, .. }) => {
+            let cause =
+                "it is not PEM in UTF-8; convert a DER or PKCS #12 file with openssl".to_owned();
             CertificateError::Invalid { path: path.to_owned(), cause }
         }
         _ => error.into(),

@@ -1,4 +1,4 @@
-//! Lenient parsing of user input: text files, environment variables, paths and pasted values.
+//! Parsing of user input: text files, environment variables, paths and typed values.
 //!
 //! Harmless variations are accepted, such as a byte-order mark, Windows line endings or surrounding
 //! quotes. Ambiguous input is rejected with a message that gives the cause and the fix. Do not use
@@ -7,13 +7,13 @@
 //! Use [`read`] for a file, [`decode`] for other bytes, and [`variable`] for the environment.
 
 mod call;
+mod encoding;
 mod lines;
 mod pattern;
 mod retention;
 mod time;
 mod web_did;
 
-use std::borrow::Cow;
 use std::env::{self, VarError};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -26,13 +26,14 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 pub use self::call::{BadCallValue, PROOF_LINK, id_digits, method, status_class, status_range};
-pub use self::lines::{Line, LineFault, LineReader};
+pub use self::encoding::{LineFault, NotText, decode};
+pub use self::lines::{Line, LineReader};
 pub use self::pattern::{BadPattern, pattern, subtree};
 pub use self::retention::{age, size};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, period, seconds, time};
 pub use self::web_did::WebDid;
 
-/// Reads a text file of at most `max` bytes and normalizes its line endings to LF.
+/// Reads a file of at most `max` bytes, and [decodes](decode) it.
 ///
 /// # Errors
 /// [`TextError`] if the file is unreadable, too long or not text.
@@ -51,36 +52,6 @@ fn bytes(path: &Path, max: u64) -> Result<Vec<u8>, TextFault> {
     let mut bytes = Vec::new();
     file.take(max.saturating_add(1)).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max { Err(TextFault::TooLong { max }) } else { Ok(bytes) }
-}
-
-/// Decodes UTF-8, removes byte-order marks and normalizes line endings to LF.
-///
-/// ```
-/// use cmtp_base::text::{NotText, decode};
-///
-/// assert_eq!(decode(b"\xef\xbb\xbfone\r\ntwo")?, "one\ntwo");
-/// assert_eq!(decode(b"\xff\xfeo\0n\0e\0"), Err(NotText::Utf16));
-/// assert_eq!(decode(b"one\ncaf\xe9"), Err(NotText::Encoding { line: 2 }));
-/// # Ok::<(), NotText>(())
-/// ```
-///
-/// # Errors
-/// [`NotText`] identifies what the bytes are instead.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    if let Some(other) = NotText::recognise(bytes) {
-        return Err(other);
-    }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        NotText::Encoding { line: 1 + before.iter().filter(|&&byte| byte == b'\n').count() }
-    })?;
-    let text = text.strip_prefix(MARK).unwrap_or(text);
-    if !text.contains(['\r', MARK]) {
-        return Ok(Cow::Borrowed(text));
-    }
-    // Concatenated files have a mark at the start of each part.
-    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
-    Ok(Cow::Owned(text))
 }
 
 /// Strips surrounding whitespace, quotes or angle brackets from a pasted value.
@@ -106,34 +77,6 @@ pub fn name(text: &str) -> String {
 
 fn trim(text: &str) -> &str {
     text.trim_matches(|it: char| it.is_whitespace() || INVISIBLE.contains(&it))
-}
-
-/// Strips quotes, a `Bearer` or `NAME=` prefix, and line breaks from a pasted token.
-///
-/// ```
-/// assert_eq!(cmtp_base::text::token("export CMTP_TOKEN=\"e30.e3\n0.c2ln\"\n"), "e30.e30.c2ln");
-/// ```
-pub fn token(text: &str) -> String {
-    let mut text = value(text);
-    for word in ["export ", "set ", "$env:"] {
-        text = text.strip_prefix(word).map_or(text, str::trim_start);
-    }
-    if let Some((name, token)) = text.split_once('=')
-        && !name.is_empty()
-        && name.trim_end().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-    {
-        text = value(token);
-    }
-    if let Some((_, token)) = text.split_once(':').filter(|(name, _)| is_header(name)) {
-        text = value(token);
-    }
-    if let Some((scheme, token)) = text.split_once(char::is_whitespace)
-        && scheme.eq_ignore_ascii_case("bearer")
-    {
-        text = value(token);
-    }
-    // Terminals and email clients wrap long lines.
-    text.split_whitespace().collect()
 }
 
 /// Returns the forms of a passphrase to try when opening a file, most likely first. New files are
@@ -228,10 +171,6 @@ pub fn number(text: &str) -> Result<u64, BadNumber> {
     number.ok_or_else(|| BadNumber { text: text.to_owned() })
 }
 
-fn is_header(name: &str) -> bool {
-    name.trim_end().eq_ignore_ascii_case("authorization")
-}
-
 /// An error reading a text file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}{}: {fault}", if matches!(fault, TextFault::Io(_)) { "can't read " } else { "" }, path.display())]
@@ -265,48 +204,9 @@ pub enum TextFault {
         /// The limit, in bytes.
         max: u64,
     },
-    /// The file is not UTF-8 text.
+    /// The file is not text.
     #[error(transparent)]
     NotText(#[from] NotText),
-}
-
-/// The detected format of bytes that are not UTF-8 text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum NotText {
-    /// UTF-16 or UTF-32.
-    #[error("it is text in UTF-16, which Windows calls Unicode; save it as UTF-8")]
-    Utf16,
-    /// Another encoding.
-    #[error(
-        "line {line}: it is not UTF-8; if it is Latin-1 or Windows-1252 text, save it as UTF-8"
-    )]
-    Encoding {
-        /// The line number, starting at 1.
-        line: usize,
-    },
-    /// A document format, such as a word processor file or a web page.
-    #[error("it is {what}; save it as plain text (UTF-8)")]
-    Document {
-        /// A description with its article, such as "a PDF".
-        what: &'static str,
-    },
-}
-
-impl NotText {
-    fn recognise(bytes: &[u8]) -> Option<Self> {
-        let starts = |with: &[u8]| bytes.starts_with(with);
-        // Without a mark, every other byte of ASCII is 0.
-        let is_wide = matches!(bytes, [0, 1..=255, 0, 1..=255, ..] | [1..=255, 0, 1..=255, 0, ..]);
-        if is_wide || starts(b"\xff\xfe") || starts(b"\xfe\xff") || starts(b"\0\0\xfe\xff") {
-            return Some(Self::Utf16);
-        }
-        if bytes.windows(COLOUR.len()).any(|it| it == COLOUR) {
-            return Some(Self::Document { what: "terminal output with colour codes" });
-        }
-        let document = DOCUMENTS.iter().find(|(magic, _)| starts(magic));
-        document.map(|&(_, what)| Self::Document { what })
-    }
 }
 
 /// An environment variable whose value is not UTF-8.
@@ -363,10 +263,8 @@ pub struct BadNumber {
     pub text: String,
 }
 
-/// The byte-order mark.
-const MARK: char = '\u{feff}';
 /// Invisible characters that Unicode does not classify as whitespace.
-const INVISIBLE: [char; 4] = [MARK, '\u{200b}', '\u{200e}', '\u{2060}'];
+const INVISIBLE: [char; 4] = ['\u{feff}', '\u{200b}', '\u{200e}', '\u{2060}'];
 const QUOTES: [(char, char); 8] = [
     ('"', '"'),
     ('\'', '\''),
@@ -377,61 +275,14 @@ const QUOTES: [(char, char); 8] = [
     ('‘', '’'),
     ('«', '»'),
 ];
-/// Start of an ANSI colour sequence.
-const COLOUR: &[u8] = b"\x1b[";
-/// Magic bytes of formats that users mistake for plain text.
-const DOCUMENTS: [(&[u8], &str); 7] = [
-    (b"{\\rtf", "a rich-text file"),
-    (b"PK\x03\x04", "a document or an archive (.docx, .odt, .zip)"),
-    (b"\xd0\xcf\x11\xe0", "a Word document (.doc)"),
-    (b"%PDF-", "a PDF"),
-    (b"\x1f\x8b", "a compressed file (.gz)"),
-    (b"<!DOCTYPE html", "a web page, not the raw file"),
-    (b"<html", "a web page, not the raw file"),
-];
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use cmtp_codec::log::Policy;
-
     use super::*;
 
     #[test]
-    fn marks_and_line_endings_are_normalized() {
-        for (bytes, text) in [
-            ("a\nb\n", "a\nb\n"),
-            ("\u{feff}a\nb\n", "a\nb\n"),
-            ("a\r\nb\r\n", "a\nb\n"),
-            ("a\rb\r", "a\nb\n"),
-            ("\u{feff}a\r\n\u{feff}b", "a\nb"),
-            ("a\u{feff}b", "a\u{feff}b"),
-            ("", ""),
-        ] {
-            assert_eq!(decode(bytes.as_bytes()).unwrap(), text, "{bytes:?}");
-        }
-        // The codec rejects CRLF unless the text is decoded first.
-        let policy = "# mine\r\nquorum none\r\n";
-        assert!(policy.parse::<Policy>().is_err());
-        assert!(decode(policy.as_bytes()).unwrap().parse::<Policy>().is_ok());
-    }
-
-    #[test]
-    fn errors_identify_other_formats() {
-        let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-        for (bytes, expected) in [
-            (wide("\u{feff}a = 1"), "UTF-16"),
-            (wide("a = 1"), "UTF-16"),
-            (wide("a = 1").into_iter().skip(1).collect(), "UTF-16"),
-            (b"a\nb\ncaf\xe9".to_vec(), "line 3: it is not UTF-8"),
-            (b"{\\rtf1 a}".to_vec(), "a rich-text file"),
-            (b"PK\x03\x04..".to_vec(), ".docx"),
-            (b"<!DOCTYPE html>".to_vec(), "a web page"),
-            (b"\x1b[32mquorum\x1b[0m none".to_vec(), "with colour codes"),
-        ] {
-            let message = decode(&bytes).unwrap_err().to_string();
-            assert!(message.contains(expected) && message.contains("save it as"), "{message}");
-        }
+    fn errors_name_the_file_and_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         let message = read(dir.path(), 9).unwrap_err().to_string();
         assert!(message.contains("it is a directory"), "{message}");

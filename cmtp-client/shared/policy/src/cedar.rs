@@ -9,7 +9,6 @@ use cedar_policy::{
     EntityUid, Policy, PolicyId, PolicySet, PrincipalConstraint, Request, Response,
     RestrictedExpression, Schema, ValidationMode, Validator,
 };
-use cmtp_base::text::decode;
 use cmtp_codec::{Digest, PolicyFiles, PolicyName};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
@@ -54,10 +53,8 @@ impl Evaluator {
         let validator = Validator::new(schema);
         let mut builder = SetBuilder::default();
         for (file, bytes) in files.iter() {
-            let not_text = |error| PolicyError::NotText { file: file.to_owned(), error };
-            decode(bytes).map_err(not_text)?;
-            // Parse the original bytes, not the normalized text, because the digest covers those.
-            let text = std::str::from_utf8(bytes).unwrap_or_default();
+            let text = str::from_utf8(bytes)
+                .map_err(|_not_utf8| PolicyError::NotUtf8 { file: file.to_owned() })?;
             builder.add_file(file, text, &validator)?;
         }
         let name = |text| EntityTypeName::from_str(text).map_err(library);

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use cmtp_base::text::decode;
 use cmtp_codec::{PolicyFiles, PolicyFilesError};
 use cmtp_spec::limits;
 
@@ -74,6 +75,8 @@ fn read(folder: &Path) -> Result<PolicyFiles, PolicyError> {
         let text = read_file(&path)
             .map_err(|source| PolicyError::Io { name: name.clone().into_owned(), source })?
             .ok_or(PolicyFilesError::Bytes)?;
+        // The set has the bytes and not their text, because its digest covers those.
+        decode(&text).map_err(|error| PolicyError::NotText { file: name.to_string(), error })?;
         files.insert(&name, text)?;
     }
     Ok(files)

@@ -36,13 +36,19 @@ pub enum PolicyError {
     /// An invalid file name, or an exceeded limit.
     #[error(transparent)]
     Files(#[from] PolicyFilesError),
-    /// A file is not UTF-8 text.
+    /// A file is not text.
     #[error("{file}: {error}")]
     NotText {
         /// The file.
         file: String,
-        /// The detected format.
+        /// The line and the cause.
         error: NotText,
+    },
+    /// A file is in another encoding, such as UTF-16.
+    #[error("{file}: a policy file must be in UTF-8; save it as UTF-8")]
+    NotUtf8 {
+        /// The file.
+        file: String,
     },
     /// A syntax error.
     #[error(

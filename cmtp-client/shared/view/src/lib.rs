@@ -13,7 +13,6 @@ mod cut;
 mod expected;
 pub mod field_text;
 mod fit;
-mod foreign_file;
 mod http;
 mod input;
 mod layers;

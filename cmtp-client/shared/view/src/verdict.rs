@@ -13,10 +13,10 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, binding};
 
 use crate::expected::Mismatch;
+use crate::partial;
 use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 use crate::theft::{Theft, weigh_timestamps};
 use crate::timestamps::TimestampOptions;
-use crate::{foreign_file, partial};
 
 /// The keys that a verifier trusts, and the properties that it expects of an exchange.
 #[derive(Clone, Default)]
@@ -165,14 +165,14 @@ fn decode(file: &Bytes) -> Option<Message> {
 
 /// Checks hashes, signatures and keys.
 fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, ProofVerdict> {
-    let has_magic = file.starts_with(&binding::STORED_MAGIC);
-    if let Some(kind) = foreign_file::describe(&file) {
-        return Err(invalid(InvalidCause::NotAProof, kind));
+    if !file.starts_with(&binding::STORED_MAGIC) {
+        let fault = "it lacks the magic bytes of a proof; download the .cmtp file again with \
+                     `curl -f -o FILE`, or ask for it as an unchanged attachment";
+        return Err(invalid(InvalidCause::NotAProof, fault));
     }
     let message = Unverified::from_stored(file).map_err(|error| match error.error.kind {
         DecodeErrorKind::UnknownVersion if error.place.is_none() => newer("a version number"),
-        _ if has_magic => invalid(InvalidCause::Damaged, error),
-        _ => invalid(InvalidCause::NotAProof, error),
+        _ => invalid(InvalidCause::Damaged, error),
     })?;
     let claimed = message.untrusted().seal.keys.as_ref().map(|keys| keys.root);
     let root = expected.node.or(claimed.filter(|root| expected.known_nodes.contains(root)));

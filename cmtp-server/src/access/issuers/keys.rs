@@ -79,7 +79,9 @@ impl KeySet {
         if bytes.len() as u64 > limits::JWKS_MAX {
             return Err(KeySetError::TooLong);
         }
-        let keys = key_list(json_object(json_text(bytes)?).map_err(KeySetError::Json)?)?;
+        // [ISS-8] A byte-order mark of UTF-8 before it is ignored.
+        let json = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+        let keys = key_list(json_object(json).map_err(KeySetError::Json)?)?;
         if keys.len() as u64 > limits::JWKS_KEYS_MAX {
             return Err(KeySetError::TooMany { count: keys.len() });
         }
@@ -223,44 +225,13 @@ impl fmt::Debug for VerificationKey {
     }
 }
 
-/// Strips a byte order mark and leading whitespace, and detects common formats that are not JSON.
-fn json_text(bytes: &[u8]) -> Result<&[u8], KeySetError> {
-    let other = |what: &str| Err(KeySetError::Other { what: what.to_owned() });
-    // A byte order mark is not part of the text (RFC 8259 section 8.1).
-    let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // JSON starts with two ASCII characters, so a zero byte there indicates UTF-16.
-    if text.starts_with(b"\xff\xfe")
-        || text.starts_with(b"\xfe\xff")
-        || text.iter().take(2).any(|it| *it == 0)
-    {
-        return other("the file is UTF-16; save it as UTF-8");
-    }
-    let text = text.trim_ascii_start();
-    if text.starts_with(b"-----BEGIN") {
-        return other(
-            "found a PEM certificate or key; expected a JWK Set, {\"keys\": […]}, which OpenID \
-             Connect providers publish at jwks_uri",
-        );
-    }
-    if text.starts_with(b"<") {
-        return other(
-            "found a web page; expected a JWK Set, {\"keys\": […]}, which OpenID Connect \
-             providers publish at jwks_uri",
-        );
-    }
-    Ok(text)
-}
-
 /// Returns the keys of a set. A bare JWK is accepted as a set of one.
 fn key_list(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
     match set.remove("keys") {
         Some(Value::Array(keys)) => Ok(keys),
         None if set.contains_key("kty") => Ok(vec![Value::Object(set)]),
         None => match set.get("jwks_uri").and_then(Value::as_str) {
-            Some(url) => {
-                let what = format!("found the issuer's discovery document; its keys are at {url}");
-                Err(KeySetError::Other { what })
-            }
+            Some(url) => Err(KeySetError::Discovery { url: url.to_owned() }),
             None => Err(KeySetError::NoList),
         },
         Some(_) => Err(KeySetError::NoList),
@@ -300,11 +271,11 @@ pub enum KeySetError {
     /// The content is not a JSON object with unique members.
     #[error("key set: {0}; expected a JWK Set, {{\"keys\": […]}}")]
     Json(serde_json::Error),
-    /// The content is a format that is often mistaken for a JWK Set.
-    #[error("key set: {what}")]
-    Other {
-        /// A description of the content, and the fix.
-        what: String,
+    /// The content is an OpenID Connect discovery document.
+    #[error("key set: found the issuer's discovery document; its keys are at {url}")]
+    Discovery {
+        /// The document's `jwks_uri`.
+        url: String,
     },
     /// A key file of an IRMA provider is unreadable or invalid.
     #[error("{problem}")]

@@ -210,7 +210,7 @@ impl Login {
             Some(path) => text::read(Path::new(path), OUTSIDE_MAX).context("--invite")?,
             None => typed.clone(),
         };
-        Ok(Some(text::token(&typed).parse().context("--invite")?))
+        Ok(Some(text::value(&typed).parse().context("--invite")?))
     }
 
     fn request(&self, caller: &Caller) -> Outcome<LoginRequest> {
@@ -227,7 +227,7 @@ impl Login {
         }
         let read = |path: &String| -> anyhow::Result<String> {
             let text = text::read(Path::new(path), OUTSIDE_MAX).context("--outside")?;
-            Ok(text::token(&text))
+            Ok(text::value(&text).to_owned())
         };
         let outside = self.outside.iter().map(read).collect::<Result<_, _>>()?;
         Ok(LoginRequest { scope, recovery: caller.identity().recovery(), outside })

@@ -3,10 +3,10 @@
 use std::io::{self, Stdin};
 use std::mem;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Args;
 use cmtp_client::Request;
-use cmtp_client::text::{LineFault, LineReader};
+use cmtp_client::text::LineReader;
 use cmtp_codec::Field;
 use cmtp_spec::{FieldIndex, limits};
 use futures::{Stream, StreamExt, stream};
@@ -97,32 +97,20 @@ impl Pub {
 }
 
 /// The lines of standard input, as events.
-struct InputLines {
-    reader: LineReader<Stdin>,
-    has_warned: bool,
-}
+struct InputLines(LineReader<Stdin>);
 
 impl InputLines {
     fn new() -> Self {
-        let reader = LineReader::new(io::stdin(), limits::BODY_CEILING as usize);
-        Self { reader, has_warned: false }
+        Self(LineReader::new(io::stdin(), limits::BODY_CEILING as usize))
     }
 
     fn next_event(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        while let Some(line) = self.reader.read_line().context("standard input")? {
-            let number = line.number;
-            match line.text() {
-                Ok(text) if text.trim_ascii().is_empty() => continue,
-                Ok(_) => {}
-                // An event may be binary.
-                Err(LineFault::NotUtf8) if self.has_warned => {}
-                Err(fault @ LineFault::NotUtf8) => {
-                    self.has_warned = true;
-                    say!("cmtp: warning: line {number} is published as binary data: {fault}");
-                }
-                Err(fault) => bail!("standard input, line {number}: {fault}"),
+        while let Some(line) = self.0.read_line().context("standard input")? {
+            let text =
+                line.text().with_context(|| format!("standard input, line {}", line.number))?;
+            if !text.trim_ascii().is_empty() {
+                return Ok(Some(text.into()));
             }
-            return Ok(Some(line.bytes().to_vec()));
         }
         Ok(None)
     }

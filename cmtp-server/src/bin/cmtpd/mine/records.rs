@@ -105,23 +105,16 @@ impl<R: Read> Records<R> {
             return Ok(Next::End);
         }
         let line = self.ahead[0].0.clone();
-        let mut text = String::from_utf8_lossy(line.bytes()).into_owned();
+        let mut text = line.lossy().to_owned();
         let is_rest = mem::take(&mut self.is_inside_line);
         if line.text().is_ok_and(is_blank) || !is_rest && self.take_header(&line) {
             self.ahead.pop_front();
             return Ok(Next::Skipped);
         }
-        let mut command = match line.text() {
-            _ if is_rest => Err(Invalid::Other(REST.to_owned())),
-            // Other lines of such a file would be taken for the body.
-            Ok(text) if line.number == 1 && text.trim().contains('\r') => {
-                Err(Invalid::Other(MIXED_ENDINGS.to_owned()))
-            }
-            Ok(text) => self.parse(text),
-            Err(fault) => Err(Invalid::Other(fault.to_string())),
-        };
+        let mut command =
+            if is_rest { Err(Invalid::Other(REST.to_owned())) } else { self.parse(&text) };
         let mut count = 1;
-        if command == Err(Invalid::OpenQuote) {
+        if command == Err(Invalid::OpenQuote) && line.is_terminated {
             match self.join(&text)? {
                 Joined::Closed { lines, text: joined } => match self.parse(&joined) {
                     Err(Invalid::OpenQuote | Invalid::StrayQuote) => {}
@@ -131,8 +124,15 @@ impl<R: Read> Records<R> {
                 Joined::AtEnd | Joined::Never => {}
             }
         }
+        let fault = self.ahead.range(..count).find_map(|(line, _)| line.text().err());
+        if let Some(fault) = fault {
+            command = Err(Invalid::Other(fault.to_string()));
+        }
         let (last, end) = &self.ahead[count - 1];
-        if !last.is_terminated {
+        // A producer that ends its lines with CR never finishes one. In UTF-16, half of an LF may
+        // follow the CR.
+        let is_endless = last.lossy().trim_end_matches(['\r', '\u{fffd}']).contains('\r');
+        if !last.is_terminated && !is_endless {
             let is_write = command.as_ref().is_ok_and(|command| command.target.is_write());
             match self.end {
                 End::Open => return Ok(Next::Unfinished(line.number)),
@@ -158,23 +158,24 @@ impl<R: Read> Records<R> {
             return false;
         }
         // The name of an unknown column may be in any encoding.
-        let text = String::from_utf8_lossy(line.bytes());
+        let text = line.lossy();
         // After a rotation, the producer continues with the same columns and no header.
         let inherited = self.header.as_deref().and_then(Layout::of_header);
-        if let Some(layout) = inherited.filter(|layout| layout.is_table_of(&text)) {
+        if let Some(layout) = inherited.filter(|layout| layout.is_table_of(text)) {
             self.layout = Some(layout);
             return false;
         }
-        if line.number > HEADER_WITHIN || Layout::Plain.parse(&text).is_ok() {
+        if line.number > HEADER_WITHIN || Layout::Plain.parse(text).is_ok() {
             (self.layout, self.header) = (Some(Layout::Plain), None);
             return false;
         }
+        // Such a header would swallow the requests that follow its CR.
         if text.trim().contains('\r') {
             return false;
         }
-        self.layout = Layout::of_header(&text);
+        self.layout = Layout::of_header(text);
         if self.layout.is_some() {
-            self.header = Some(text.to_string());
+            self.header = Some(text.to_owned());
         }
         let is_excel_hint = line.number == 1 && text.len() == 5 && text.starts_with("sep=");
         self.layout.is_some() || is_excel_hint
@@ -185,12 +186,10 @@ impl<R: Read> Records<R> {
         let (mut text, mut lines) = (first.to_owned(), 1);
         while self.look_ahead(lines)? {
             let (line, _) = &self.ahead[lines];
-            let next = match line.text() {
-                Ok(next) if text.len() + next.len() < LINE_MAX => next,
-                // Its last character may be incomplete.
-                Err(_) if !line.is_terminated => return Ok(Joined::AtEnd),
-                _ => return Ok(Joined::Never),
-            };
+            let next = line.lossy();
+            if text.len() + next.len() >= LINE_MAX {
+                return Ok(Joined::Never);
+            }
             text.extend(["\n", next]);
             lines += 1;
             if next.matches('"').count() % 2 == 1 {
@@ -247,4 +246,3 @@ const HEADER_WITHIN: u64 = 32;
 const CUT: &str = "the input ends inside this line, so the write was not sent; end the line with a newline, or pass --complete";
 const REST: &str =
     "text was appended to a line that already has an outcome; add the request again on a new line";
-const MIXED_ENDINGS: &str = "the file mixes CR and LF line endings; convert it: tr '\\r' '\\n'";

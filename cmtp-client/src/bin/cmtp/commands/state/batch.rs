@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser};
-use cmtp_client::text::LineReader;
+use cmtp_client::text::decode;
 use cmtp_client::{Change, State};
 use cmtp_spec::{Opcode, limits};
 use data_encoding::BASE64;
@@ -145,10 +145,9 @@ impl JsonLine {
 
 /// Parses a file into keys and their changes.
 fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
-    let (mut lines, mut changes) = (LineReader::new(file, usize::MAX), Vec::new());
-    while let Some(line) = lines.read_line()? {
-        let location = || format!("line {}", line.number);
-        let text = line.text().with_context(location)?;
+    let mut changes = Vec::new();
+    for (number, text) in (1..).zip(decode(file)?.lines()) {
+        let location = || format!("line {number}");
         if text.trim_start().starts_with('{') {
             let json: JsonLine =
                 serde_json::from_str(text).map_err(with_column).with_context(location)?;

@@ -89,11 +89,11 @@ export async function readExtras() {
 }
 
 /**
- * Drops byte order marks and converts line ends to LF, as `cmtp verify` does.
+ * Drops byte order marks and converts CRLF to LF, as `cmtp verify` does.
  * @param {Uint8Array} bytes
  */
 function normalizeText(bytes) {
-  return new TextEncoder().encode(new TextDecoder().decode(bytes).replace(/(?:\r\n?|\n)\ufeff?/g, "\n"));
+  return new TextEncoder().encode(new TextDecoder().decode(bytes).replace(/\r?\n\ufeff?/g, "\n"));
 }
 
 /**
