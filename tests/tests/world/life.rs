@@ -62,7 +62,13 @@ async fn unread_log_does_not_block_the_node() {
     node.signal("HUP");
     fs::remove_file(policies.join("none.cedar")).unwrap();
     until("the node goes on", async || status(&caller, "0xS:echo").await == Some(Status::OK)).await;
+    // A new reader learns of the lost lines.
+    let reader = File::open(&log).unwrap();
+    let rest = std::thread::spawn(|| io::read_to_string(reader).unwrap());
+    assert_eq!(status(&caller, "0xS:echo").await, Some(Status::OK));
     node.stop();
+    let rest = rest.join().unwrap();
+    assert!(rest.contains("log lines were lost"), "{rest}");
 }
 
 #[tokio::test]

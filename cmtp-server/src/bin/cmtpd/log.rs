@@ -1,128 +1,73 @@
 //! Non-blocking log output. A background thread writes it, so a slow reader never stalls a server.
 
-use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cmtp_server::test_hooks;
-use parking_lot::{Condvar, Mutex};
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
 
 use crate::terminal::Stream;
 
 /// A queue of lines that never blocks the caller. Lines that don't fit or can't be written are
 /// dropped and counted.
-#[derive(Clone, Debug)]
-pub(crate) struct LogWriter(Arc<LogQueue>);
-
-#[derive(Debug)]
-struct LogQueue {
+pub(crate) struct LogWriter {
+    queue: NonBlocking,
+    backlog: Arc<Backlog>,
     to: Stream,
-    backlog: Mutex<Backlog>,
-    /// Notified on every change of the backlog.
-    changed: Condvar,
+    /// Never dropped: with a full queue it prints to standard output, which may be stalled too.
+    _worker: WorkerGuard,
 }
 
-#[derive(Debug, Default)]
+/// The queue limits the number of lines. This adds a limit in bytes, because a line has any length.
+#[derive(Default)]
 struct Backlog {
-    lines: VecDeque<Vec<u8>>,
-    bytes: usize,
-    /// Whether a line has left the queue and is still being written.
-    is_writing: bool,
+    /// The [`charge`] of the lines that are queued or being written.
+    bytes: AtomicUsize,
     /// Number of lines dropped since the last warning.
-    lost: u64,
+    lost: AtomicUsize,
 }
 
 impl LogWriter {
     /// Starts the thread that writes to `to`.
     pub(crate) fn start(to: Stream) -> Self {
-        let log =
-            Self(Arc::new(LogQueue { to, backlog: Mutex::default(), changed: Condvar::new() }));
-        let writer = log.clone();
-        let thread = thread::Builder::new().name("cmtpd-log".to_owned());
-        // Without the thread there is no log. The shortage of threads surfaces elsewhere.
-        let _no_thread = thread.spawn(move || writer.write());
-        log
+        let backlog = Arc::<Backlog>::default();
+        let sink = Sink { to, backlog: backlog.clone(), is_torn: false, was_idle: true };
+        let (queue, worker) = NonBlockingBuilder::default()
+            .buffered_lines_limit(BACKLOG_MAX / CHARGE_MIN)
+            .thread_name("cmtpd-log")
+            .finish(sink);
+        Self { queue, backlog, to, _worker: worker }
     }
 
     /// Queues a line, or drops it if the backlog is full.
-    pub(crate) fn push(&self, line: Vec<u8>) {
-        let mut backlog = self.0.backlog.lock();
-        if backlog.bytes + line.len() > BACKLOG_MAX {
-            backlog.lost += 1;
+    pub(crate) fn push(&self, line: &[u8]) {
+        let add = |bytes| Some(bytes + charge(line)).filter(|sum| *sum <= BACKLOG_MAX);
+        if self.backlog.bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).is_err() {
+            self.backlog.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        backlog.bytes += line.len();
-        backlog.lines.push_back(line);
-        if self.0.to == Stream::Error {
+        if self.to == Stream::Error {
             test_hooks::LINES_QUEUED.increment();
         }
-        drop(backlog);
-        self.0.changed.notify_all();
+        let _never_fails = self.queue.clone().write(line);
     }
 
     /// Waits up to [`FLUSH_TIMEOUT`] for all queued lines to be written.
     pub(crate) fn flush(&self) {
-        let is_busy = |backlog: &mut Backlog| backlog.is_writing || !backlog.lines.is_empty();
-        self.0.changed.wait_while_for(&mut self.0.backlog.lock(), is_busy, FLUSH_TIMEOUT);
-    }
-
-    fn write(&self) {
-        let mut to = self.0.to;
-        // Whether the last line was written only in part, as on a full disk.
-        let mut is_torn = false;
-        loop {
-            let mut backlog = self.0.backlog.lock();
-            backlog.is_writing = false;
-            self.0.changed.notify_all();
-            let idle = |backlog: &mut Backlog| backlog.lines.is_empty();
-            let was_idle = idle(&mut backlog);
-            self.0.changed.wait_while(&mut backlog, idle);
-            let Some(line) = backlog.lines.pop_front() else { continue };
-            backlog.bytes -= line.len();
-            backlog.is_writing = true;
-            drop(backlog);
-            if was_idle && to == Stream::Error {
-                test_hooks::delay_thread();
-            }
-            let terminated = if is_torn { to.write_all(b"\n") } else { Ok(()) };
-            let written = terminated.and_then(|()| write_line(to, &line, &mut is_torn));
-            if to == Stream::Error {
-                test_hooks::LINES_WRITTEN.increment();
-            }
-            let mut backlog = self.0.backlog.lock();
-            if written.is_err() {
-                backlog.lost += 1;
-                continue;
-            }
-            let lost = std::mem::take(&mut backlog.lost);
-            drop(backlog);
-            if lost > 0 {
-                tracing::warn!(
-                    lost,
-                    "log lines were lost because their reader stalled or the disk was full"
-                );
-            }
+        let start = Instant::now();
+        while self.backlog.bytes.load(Ordering::Acquire) > 0 && start.elapsed() < FLUSH_TIMEOUT {
+            thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
-impl<'a> MakeWriter<'a> for LogWriter {
-    type Writer = LineSink<'a>;
-
-    fn make_writer(&'a self) -> LineSink<'a> {
-        LineSink(self)
-    }
-}
-
-/// A writer that queues each `write` call as one line.
-pub(crate) struct LineSink<'a>(&'a LogWriter);
-
-impl Write for LineSink<'_> {
+/// Queues each `write` call as one line.
+impl Write for &LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.push(line.to_owned());
+        self.push(line);
         Ok(line.len())
     }
 
@@ -131,25 +76,65 @@ impl Write for LineSink<'_> {
     }
 }
 
-/// Writes a line. Sets `is_torn` if only part of it was written.
-fn write_line(mut to: Stream, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
-    let mut rest = line;
-    *is_torn = false;
-    while !rest.is_empty() {
-        match to.write(rest) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => rest = rest.get(written..).unwrap_or_default(),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => {
-                *is_torn = rest.len() < line.len();
-                return Err(error);
-            }
-        }
-    }
-    Ok(())
+/// The end of the queue. It gets one line in each `write` call.
+struct Sink {
+    to: Stream,
+    backlog: Arc<Backlog>,
+    /// Whether the last line was written only in part, as on a full disk.
+    is_torn: bool,
+    /// Whether the queue was empty after the last line.
+    was_idle: bool,
 }
 
-/// Maximum size of the backlog in bytes, about 100,000 lines.
+impl Sink {
+    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
+        if self.is_torn {
+            self.to.write_all(b"\n")?;
+            self.is_torn = false;
+        }
+        let written = self.to.write(line)?;
+        self.to.write_all(&line[written..]).inspect_err(|_| self.is_torn = true)
+    }
+}
+
+impl Write for Sink {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let is_log = self.to == Stream::Error;
+        if is_log && self.was_idle {
+            test_hooks::delay_thread();
+        }
+        if self.write_line(line).is_err() {
+            self.backlog.lost.fetch_add(1, Ordering::Relaxed);
+        // In a full queue, the warning would be lost too.
+        } else if self.backlog.bytes.load(Ordering::Acquire) < BACKLOG_MAX / 2
+            && let lost @ 1.. = self.backlog.lost.swap(0, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                lost,
+                "log lines were lost because their reader stalled or the disk was full"
+            );
+        }
+        if is_log {
+            test_hooks::LINES_WRITTEN.increment();
+        }
+        self.was_idle =
+            self.backlog.bytes.fetch_sub(charge(line), Ordering::AcqRel) == charge(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the bytes that a line counts as.
+fn charge(line: &[u8]) -> usize {
+    line.len().max(CHARGE_MIN)
+}
+
+/// Maximum size of the backlog in bytes.
 const BACKLOG_MAX: usize = 16 << 20;
+/// This allows 32,768 lines, for which the queue allocates 1 MiB at the start.
+const CHARGE_MIN: usize = 512;
 /// Maximum time to wait for a slow reader, as when the process exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

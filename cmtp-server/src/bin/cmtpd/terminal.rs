@@ -39,7 +39,7 @@ pub(crate) fn print_line(text: impl Display) -> anyhow::Result<()> {
     let line = format_line("", Level::INFO, text);
     match OUTPUT.get() {
         // A server keeps running even if its output fails.
-        Some(output) => output.push(line),
+        Some(output) => output.push(&line),
         None => write_out(&line)?,
     }
     Ok(())
@@ -68,7 +68,7 @@ pub(crate) fn note_at(level: Level, text: impl Display) {
     let line = format_line("cmtpd: ", level, text);
     match LOG.get() {
         Some(log) => {
-            log.push(line);
+            log.push(&line);
             log.flush();
         }
         None => drop(Stream::Error.write_all(&line)),
@@ -124,7 +124,7 @@ pub(crate) fn start_log() -> &'static LogWriter {
 /// Like [`start_log`], and sends the events that pass `filter` there.
 pub(crate) fn start_filtered_log(filter: EnvFilter) -> &'static LogWriter {
     let log = start_log();
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log.clone());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || log);
     if is_json() {
         subscriber.json().init();
     } else {
@@ -158,6 +158,7 @@ impl Write for Stream {
             match written {
                 // Another process may have made the shared terminal or pipe non-blocking.
                 Err(Errno::AGAIN) => sleep(RETRY_DELAY),
+                Err(Errno::INTR) => {}
                 written => return Ok(written?),
             }
         }

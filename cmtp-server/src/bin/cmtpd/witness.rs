@@ -79,7 +79,7 @@ impl Witness {
         let policy: Policy = text.parse().with_context(policy_name)?;
         let log = terminal::start_log();
         tracing_subscriber::fmt()
-            .with_writer(log.clone())
+            .with_writer(move || log)
             .with_ansi(terminal::has_colours())
             .init();
         raise_descriptor_limit();
