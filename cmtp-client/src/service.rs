@@ -342,7 +342,10 @@ impl StartError {
 #[non_exhaustive]
 pub enum DrainError {
     /// Some requests did not complete in time.
-    #[error("cancelled {requests} {} still in flight after 30 seconds", if *requests == 1 { "request" } else { "requests" })]
+    #[error(
+        "cancelled {} still in flight after 30 seconds",
+        cmtp_view::value::count(requests, "request", "requests")
+    )]
     Unfinished {
         /// The number of cancelled requests.
         requests: u64,

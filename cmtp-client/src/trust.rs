@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{KeyList, PublicKey, SignatureError, Verified};
 use cmtp_spec::KeyUse;
+use cmtp_view::value::time_in_seconds;
 
 /// The policy for authenticating a node on a new connection.
 ///
@@ -179,12 +180,6 @@ fn valid_from(keys: &KeyList, key: &PublicKey, now: u64) -> Option<u64> {
     own.map(|listed| listed.not_before).filter(|&from| from > now).min()
 }
 
-/// Formats a time for an error message.
-fn time(micros: u64) -> String {
-    let time = i64::try_from(micros).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
-    time.map_or_else(|| "an out-of-range time".to_owned(), |time| format!("{time:.0}"))
-}
-
 /// The reason that a node failed authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -225,7 +220,7 @@ pub enum Untrusted {
         "this machine's clock says {}, but the keys of {node} are not valid until {}; correct \
          the clock that is wrong. If the node's clock was wrong when it generated the keys, its \
          operator must replace them: cmtpd keys rotate",
-        time(*now), time(*from)
+        time_in_seconds(*now), time_in_seconds(*from)
     )]
     NotYetValid {
         /// The node whose key list was presented.

@@ -13,6 +13,7 @@ mod link;
 mod listed;
 mod look;
 mod mcp;
+mod media_type;
 mod name;
 mod path;
 mod proof_link;
@@ -35,6 +36,7 @@ pub use self::link::{link_references, link_urls};
 pub use self::listed::PathList;
 pub use self::look::Look;
 pub use self::mcp::{McpCall, McpEndpoint, McpEndpointError, McpError, McpHead};
+pub use self::media_type::media_type;
 pub use self::name::{ApiName, ApiNameError};
 pub use self::path::{ApiPath, PathError};
 #[doc(hidden)]

@@ -41,7 +41,7 @@ fn unlocked() -> Home {
     let home = Home::empty();
     let shown = typed(&home, &["sesame", "sesame"], &["id", "new"]).succeeded().out();
     assert!(
-        shown.contains("it locks after 15 min without use"),
+        shown.contains("it locks after 15m without use"),
         "the kernel's keyring can't be used here, and these tests are about it: allow keyctl(2), as `docker run \
          --security-opt seccomp=unconfined` does\n{shown}"
     );
@@ -144,9 +144,9 @@ async fn identity_locks_after_the_chosen_idle_time() {
         output.succeeded();
         output.err()
     };
-    assert!(unlock(&["--for", "8h"]).contains("after 8 h without use"));
-    assert!(unlock(&[]).contains("after 8 h without use"), "the time stays as it was chosen");
-    assert!(unlock(&["--for", "1s"]).contains("after 1 s without use"));
+    assert!(unlock(&["--for", "8h"]).contains("after 8h without use"));
+    assert!(unlock(&[]).contains("after 8h without use"), "the time stays as it was chosen");
+    assert!(unlock(&["--for", "1s"]).contains("after 1s without use"));
     // Listing the keys does not count as use.
     let name = home.file("").canonicalize().unwrap().display().to_string();
     let is_kept = || {

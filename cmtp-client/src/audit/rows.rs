@@ -256,7 +256,7 @@ impl Row {
         // Fall back to the opcode if the target is unreadable.
         let target = target
             .unwrap_or_else(|| if opcode.0 == 0 { String::new() } else { opcode.to_string() });
-        let time = value::calendar(time, |at| format!("{at:.0}"));
+        let time = value::time_in_seconds(time);
         format!("{:7} {time} {entry_type:8} {status:>3} {caller:12} {target}", self.index)
             .trim_end()
             .to_owned()

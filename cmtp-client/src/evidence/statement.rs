@@ -1,6 +1,7 @@
 //! The in-toto statement of an export, and the files that it is about.
 
 use bytes::Bytes;
+use cmtp_codec::http::media_type;
 use cmtp_codec::log::LogProof;
 use cmtp_codec::{Digest, Link, Message, PublicKey};
 use cmtp_spec::{Status, Step, binding};
@@ -137,9 +138,7 @@ fn is_redacted(link: &Link) -> bool {
 
 /// Returns the file extension for a body. Neither party may choose one that runs code.
 fn extension(content_type: Option<&str>) -> &'static str {
-    let media_type = content_type.unwrap_or_default();
-    let media_type = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    match &*media_type {
+    match &*media_type(content_type.unwrap_or_default()).to_ascii_lowercase() {
         "application/pdf" => "pdf",
         other if other.ends_with("/json") || other.ends_with("+json") => "json",
         other if other.starts_with("text/") || other.ends_with("xml") => "txt",

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cmtp_base::clock::micros;
+use cmtp_view::value::count;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
@@ -84,16 +85,13 @@ impl Report {
 
     /// Formats a one-line progress summary.
     pub fn progress(&self) -> String {
-        let count = |number: u64, noun: &str| {
-            format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-        };
         format!(
             "{:.0} s  {}  {:.0}/s  {}  {}",
             self.elapsed.as_secs_f64(),
-            count(self.requests, "request"),
+            count(self.requests, "request", "requests"),
             self.rate(),
-            count(self.failed(), "error"),
-            count(self.reconnects, "reconnect"),
+            count(self.failed(), "error", "errors"),
+            count(self.reconnects, "reconnect", "reconnects"),
         )
     }
 

@@ -4,12 +4,12 @@ use std::error::Error;
 use std::num::TryFromIntError;
 use std::{io, iter};
 
-use cmtp_base::count;
 use cmtp_client::archive::ArchiveError;
 use cmtp_client::audit::AuditError;
 use cmtp_client::audit::search::BadFilter;
 use cmtp_codec::audit::What;
 use cmtp_codec::{DecodeErrorKind, FqmnError};
+use cmtp_view::value::count;
 
 use crate::builtin::evidence::erase::EraseError;
 use crate::cluster::ClusterError;

@@ -36,10 +36,10 @@ impl Node {
 fn low_space(Disk { free, size, free_inodes, inodes }: Disk) -> Option<String> {
     if free < (size / LOW_SHARE).min(LOW_BYTES) {
         return Some(format!(
-            "the journal's disk has only {} MB free; enlarge it, or set a shorter retention.age. \
+            "the journal's disk has only {} free; enlarge it, or set a shorter retention.age. \
              Only retention.log-age removes expired calls completely; the node then can't prove that \
              an older call is in its log",
-            free / 1_000_000
+            bytesize::ByteSize(free).display().si()
         ));
     }
     // Some file systems have no fixed number, and report 0 for both.
@@ -64,9 +64,9 @@ mod tests {
     fn space_is_low_if_both_the_share_and_the_amount_are_small() {
         const GB: u64 = 1_000_000_000;
         for (free, size, free_inodes, inodes, expected) in [
-            (GB, 20 * GB, 0, 0, Some("1000 MB free")),
+            (GB, 20 * GB, 0, 0, Some("1.0 GB free")),
             (3 * GB, 20 * GB, 0, 0, None),
-            (4 * GB, 1_000 * GB, 0, 0, Some("4000 MB free")),
+            (4 * GB, 1_000 * GB, 0, 0, Some("4.0 GB free")),
             (6 * GB, 1_000 * GB, 0, 0, None),
             (GB, GB, 99, 1_000, Some("99 inodes free")),
             (GB, GB, 100, 1_000, None),

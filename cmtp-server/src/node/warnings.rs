@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use cmtp_view::value::time_in_seconds;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::clock::on_calendar;
 use crate::node::Node;
 
 /// The active warnings, at most one per subject.
@@ -142,8 +142,8 @@ pub(crate) fn clock_behind(now: u64, last: u64) -> String {
         "the system clock ({}) is earlier than the journal's last entry ({}); correct the clock. \
          If it is correct, it was ahead earlier, and new entries use the last entry's time until \
          the clock catches up, so retention removes them late",
-        time(now),
-        time(last)
+        time_in_seconds(now),
+        time_in_seconds(last)
     )
 }
 
@@ -152,15 +152,9 @@ pub(super) fn warn_late_keys(ended: u64, last: u64) {
     tracing::warn!(
         "the new keys were loaded late: the old layer key expired at {} but sealed responses until {}; callers' saved \
          responses from that period no longer verify, but the journal has them",
-        time(ended),
-        time(last)
+        time_in_seconds(ended),
+        time_in_seconds(last)
     );
-}
-
-/// Formats a time for a message.
-fn time(micros: u64) -> String {
-    on_calendar(micros)
-        .map_or_else(|| "an out-of-range time".to_owned(), |time| format!("{time:.0}"))
 }
 
 /// The first report may be about the previous configuration. The listener reads its certificate files

@@ -23,7 +23,6 @@ pub mod pem;
 #[cfg(unix)]
 #[doc(hidden)]
 pub mod platform;
-mod plural;
 #[cfg(feature = "program")]
 pub mod program;
 #[cfg(feature = "http")]
@@ -46,8 +45,6 @@ pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[cfg(unix)]
 pub use crate::local_mark::LocalMark;
-#[doc(hidden)]
-pub use crate::plural::count;
 #[cfg(feature = "http")]
 pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
 #[cfg(feature = "quic")]

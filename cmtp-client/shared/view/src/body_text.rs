@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use cmtp_codec::Layer;
+use cmtp_codec::http::media_type;
 use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
 pub(crate) use crate::body_text::escapes::any_reading;
@@ -224,8 +225,7 @@ impl<'a> BodyFormat<'a> {
 
     /// Returns the content type in lower case, without its parameters.
     pub(crate) fn media_type(self) -> String {
-        let own = self.content_type.and_then(|value| value.split(';').next());
-        own.unwrap_or_default().trim().to_ascii_lowercase()
+        media_type(self.content_type.unwrap_or_default()).to_ascii_lowercase()
     }
 
     /// Returns a parameter of the content type.

@@ -1,5 +1,7 @@
 //! Formatting of values as text and JSON.
 
+use std::fmt::Display;
+
 use cmtp_codec::{Digest, Field, KeyList, PublicKey, Receipt};
 use cmtp_spec::{BusAuth, ConnectionKind, FieldIndex, FieldKind, JournalMode, binding};
 use data_encoding::{BASE64, HEXLOWER};
@@ -8,8 +10,9 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// Formats a number with the matching form of a noun: "1 entry", "2 entries".
-pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
-    format!("{number} {}", if number == 1 { singular } else { plural })
+pub fn count(number: impl Display, singular: &str, plural: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {}", if number == "1" { singular } else { plural })
 }
 
 /// Formats a field's value on one line, with control characters escaped.
@@ -97,6 +100,11 @@ pub fn json(field: &Field) -> Value {
 /// Formats microseconds since 1970 as RFC 3339 in UTC, or as a number if they are out of range.
 pub fn time(at: u64) -> String {
     calendar(at, |at| format!("{at:.6}"))
+}
+
+/// Like [`time`], without the fraction of a second.
+pub fn time_in_seconds(at: u64) -> String {
+    calendar(at, |at| format!("{at:.0}"))
 }
 
 /// Formats microseconds since 1970 with `text`, or as a number if they are out of its range.

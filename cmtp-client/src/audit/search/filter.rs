@@ -69,7 +69,7 @@ pub enum BadFilter {
     /// The period ends at this time, which is not after its start.
     #[error(
         "--until {} is not after --since; it is exclusive, so for one day pass the next day",
-        value::calendar(*.0, |at| format!("{at:.0}"))
+        value::time_in_seconds(*.0)
     )]
     EmptyPeriod(u64),
     /// The lowest status is above the highest.

@@ -44,11 +44,6 @@ pub(crate) fn one_line(text: &str) -> String {
     if *IS_TERMINAL { printable(text) } else { text.replace('\n', "\\n").replace('\r', "\\r") }
 }
 
-/// Formats a number and a noun with a regular plural: "1 part", "2 parts".
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 /// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
     write_on(bytes).map(drop)

@@ -7,6 +7,7 @@
 mod kernel_keyring;
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use cmtp_client::{Home, Keyring, KeyringError, Passphrase, PersonaKeys, text};
@@ -104,11 +105,7 @@ pub(crate) fn current_timeout(home: &Home) -> u32 {
 
 /// Returns the message that confirms an unlock.
 pub(crate) fn unlocked_message(seconds: u32) -> String {
-    let timeout = match seconds {
-        _ if seconds.is_multiple_of(3600) => format!("{} h", seconds / 3600),
-        _ if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
-        _ => format!("{seconds} s"),
-    };
+    let timeout = text::format_duration(Duration::from_secs(seconds.into()));
     format!("unlocked; it locks after {timeout} without use, or now with: cmtp id lock")
 }
 

@@ -5,11 +5,12 @@
 use std::collections::HashMap;
 
 use cmtp_client::{WriteObserver, WriteProgress};
+use cmtp_view::value::count;
 use parking_lot::Mutex;
 
 use crate::exit::Exit;
 use crate::rejection::UNKNOWN;
-use crate::terminal::{count, say};
+use crate::terminal::say;
 
 #[derive(Default)]
 struct Writes {
@@ -34,7 +35,7 @@ impl Writes {
             (run, 0) => format!("{run} writes have run; a new command would run them again"),
             (run, unknown) => format!(
                 "{} ran, and {unknown} more may have; check before you make new ones",
-                count(run, "write")
+                count(run, "write", "writes")
             ),
         })
     }

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header, request};
 use bytes::Bytes;
-use cmtp_codec::http::{Headers, is_reserved, is_secret};
+use cmtp_codec::http::{Headers, is_reserved, is_secret, media_type};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, binding, remedies};
 use uuid::{Uuid, Variant, Version};
@@ -197,9 +197,7 @@ fn check_method(target: &Fqmn, method: &Method) -> Result<(), Problem> {
 fn split_accept(headers: &HeaderMap) -> (bool, Option<String>) {
     let lines = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let lines: Vec<_> = lines.collect();
-    let is_exchange = |range: &&str| {
-        range.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case(EXCHANGE))
-    };
+    let is_exchange = |range: &&str| media_type(range).eq_ignore_ascii_case(EXCHANGE);
     let line = lines.join(", ");
     let (exchange, others): (Vec<_>, Vec<_>) = line.split(',').partition(is_exchange);
     // RFC 9110 section 12.4.2: a weight of 0 means "not acceptable".

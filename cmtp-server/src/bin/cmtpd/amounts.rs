@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub(crate) use cmtp_base::count;
+pub(crate) use cmtp_view::value::count;
 
 /// Formats a duration in the largest unit that gives at least 2, such as `47 h`.
 pub(crate) fn span(seconds: u64) -> String {

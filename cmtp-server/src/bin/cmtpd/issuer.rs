@@ -161,11 +161,10 @@ impl Check {
         keys: &[ListedJwk],
         verified: Option<&Result<Subject, IssuerRefusal>>,
     ) -> anyhow::Result<()> {
-        let noun = if keys.len() == 1 { "key" } else { "keys" };
         print_line(format_args!(
-            "issuer {}: {} {noun} from {}",
+            "issuer {}: {} from {}",
             settings.name,
-            keys.len(),
+            crate::amounts::count(keys.len(), "key", "keys"),
             settings.jwks
         ))?;
         for key in keys {

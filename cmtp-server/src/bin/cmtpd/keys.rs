@@ -206,8 +206,7 @@ pub(crate) fn time(micros: u64) -> String {
     if micros == 0 || micros == KeyList::NO_END {
         return "…".to_owned();
     }
-    let time = i64::try_from(micros).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
-    time.map(|time| format!("{time:.0}")).unwrap_or_default()
+    cmtp_view::value::time_in_seconds(micros)
 }
 
 fn rotate_keys(

@@ -130,8 +130,8 @@ impl Check {
             print_json(&result)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let policies = if ids.len() == 1 { "policy" } else { "policies" };
-        print_line(format_args!("good: {} {policies}, digest {digest}", ids.len()))?;
+        let policies = crate::amounts::count(ids.len(), "policy", "policies");
+        print_line(format_args!("good: {policies}, digest {digest}"))?;
         ids.iter().try_for_each(|id| print_line(format_args!("  {id}")))?;
         if ids.is_empty() {
             note("a node with no policies denies every request");

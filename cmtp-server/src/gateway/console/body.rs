@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::Problem;
 use cmtp_codec::Link;
+use cmtp_codec::http::media_type;
 use cmtp_spec::{LayerFlags, Status, Step};
 use cmtp_view::{BodyFormat, BodyPart, BodyText, Call, Cut, Input, Side, TextGap};
 
@@ -169,7 +170,7 @@ fn file_of(
 
 /// [LOK-19] Returns an extension with which no program runs the content as a page, a script or a formula.
 fn extension(format: BodyFormat<'_>, text: &BodyText) -> &'static str {
-    let kind = format.content_type.and_then(|it| it.split(';').next()).unwrap_or_default().trim();
+    let kind = media_type(format.content_type.unwrap_or_default());
     let known = EXTENSIONS.iter().find(|(own, _)| own.eq_ignore_ascii_case(kind));
     known.map_or(if text.text().is_some() { "txt" } else { "bin" }, |(_, extension)| extension)
 }

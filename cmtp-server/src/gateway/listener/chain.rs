@@ -124,9 +124,9 @@ impl Chain {
             Lapse::of(it).is_none() && now_seconds() + (length(it) / 6).min(NOTICE_SECONDS) > it.end
         };
         if let Some(own) = self.validity.as_ref().filter(is_ending) {
-            return Some(format!("expires at {}; renew it", Time(own.end)));
+            return Some(format!("expires at {}; renew it", date(own.end)));
         }
-        let end = Time(self.intermediates.iter().flatten().find(is_ending)?.end);
+        let end = date(self.intermediates.iter().flatten().find(is_ending)?.end);
         Some(format!("has an intermediate that expires at {end}; get the current chain"))
     }
 
@@ -202,20 +202,15 @@ impl fmt::Display for Defect {
 impl fmt::Display for Lapse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Before(start) => write!(f, "is not valid before {}", Time(start)),
-            Self::After(end) => write!(f, "expired at {}", Time(end)),
+            Self::Before(start) => write!(f, "is not valid before {}", date(start)),
+            Self::After(end) => write!(f, "expired at {}", date(end)),
         }
     }
 }
 
-/// Seconds since 1970, displayed as in RFC 3339.
-struct Time(u64);
-
-impl fmt::Display for Time {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = self.0.try_into().ok().and_then(|it| jiff::Timestamp::from_second(it).ok());
-        time.unwrap_or(jiff::Timestamp::MAX).fmt(f)
-    }
+/// Formats seconds since 1970.
+fn date(seconds: u64) -> String {
+    cmtp_view::value::time_in_seconds(seconds.saturating_mul(cmtp_spec::SECOND))
 }
 
 /// Follows the issuers of the first certificate, in any order, as clients do. A root does not count,

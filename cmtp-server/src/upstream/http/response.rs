@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Field;
-use cmtp_codec::http::Headers;
+use cmtp_codec::http::{Headers, media_type};
 use cmtp_spec::{Status, binding};
 use hyper::body::Body;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING};
@@ -260,8 +260,7 @@ impl RequestInfo<'_> {
 
 fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let kind = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
-    kind.trim().eq_ignore_ascii_case(wanted)
+    media_type(kind.unwrap_or_default()).eq_ignore_ascii_case(wanted)
 }
 
 /// Time after which an incomplete response is treated as a stream.

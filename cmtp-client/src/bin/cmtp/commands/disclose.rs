@@ -12,6 +12,7 @@ use cmtp_codec::values::{Carrier, Pointer, ValueError};
 use cmtp_codec::{Body, Layer, Link, Name, Private, Replay, Withheld};
 use cmtp_spec::{FieldIndex, Step, limits};
 use cmtp_view::Input;
+use cmtp_view::value::count;
 use serde_json::json;
 
 use crate::commands::{claim, verify};
@@ -121,8 +122,8 @@ impl Disclose {
         let (file, hidden) = (self.output.display().to_string(), withheld.len());
         let text = format!(
             "{file}: {} disclosed, {} withheld",
-            terminal::count(shown, "private field"),
-            terminal::count(hidden, "part")
+            count(shown, "private field", "private fields"),
+            count(hidden, "part", "parts")
         );
         self.format
             .print(&text, &json!({ "file": file, "disclosed": shown, "withheld": hidden }))?;

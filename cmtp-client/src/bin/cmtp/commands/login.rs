@@ -18,7 +18,6 @@ use cmtp_codec::session::Message;
 use cmtp_codec::team::{Changed, Invitation};
 use cmtp_spec::{Status, limits};
 use data_encoding::BASE64URL_NOPAD;
-use jiff::Timestamp;
 use serde_json::json;
 
 use self::providers::Providers;
@@ -444,8 +443,7 @@ pub(crate) fn failed(error: LoginError) -> Failure {
 }
 
 fn date(seconds: u64) -> String {
-    let time = i64::try_from(seconds).ok().and_then(|it| Timestamp::from_second(it).ok());
-    time.map_or_else(|| seconds.to_string(), |time| time.to_string())
+    cmtp_view::value::time_in_seconds(seconds.saturating_mul(cmtp_spec::SECOND))
 }
 
 const ATTEMPTS: u32 = 3;

@@ -156,7 +156,7 @@ impl Proofs {
         if unsearched > 0 {
             say!(
                 "cmtp: warning: {} could not be fully searched, and may match too",
-                terminal::count(unsearched, "proof")
+                cmtp_view::value::count(unsearched, "proof", "proofs")
             );
         }
         Ok(proofs)
@@ -196,7 +196,7 @@ impl Proofs {
                  --keep, pass the same here"
             );
         }
-        let count = terminal::count(count, "proof");
+        let count = cmtp_view::value::count(count, "proof", "proofs");
         let complete = if self.last { "complete " } else { "" };
         anyhow!(
             "no {complete}proof{of_api} matches among {count} in {root}; a door with --keep-for or \

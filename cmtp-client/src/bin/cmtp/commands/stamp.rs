@@ -93,7 +93,7 @@ impl Stamp {
         let names: Vec<_> = self.files.iter().map(|it| stamps::name_for(it)).collect();
         let written = match names.as_slice() {
             [name] => terminal::printable(name),
-            _ => terminal::count(names.len(), "stamp file"),
+            _ => value::count(names.len(), "stamp file", "stamp files"),
         };
         let text =
             format!("{written}: existed by {time}, says {}", terminal::printable(&authority));

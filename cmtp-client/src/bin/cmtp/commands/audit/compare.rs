@@ -223,7 +223,7 @@ fn caveats(direction: &Comparison) -> Vec<String> {
     ];
     let kinds = kinds.into_iter().filter(|(count, ..)| *count > 0);
     let line = |(count, noun, why): (u64, &str, &str)| {
-        format!("not compared: {count} {noun}{}: {why}", if count == 1 { "" } else { "s" })
+        format!("not compared: {}: {why}", value::count(count, noun, &format!("{noun}s")))
     };
     let times = Some(direction.doubtful_times).filter(|it| *it > 0).map(|count| {
         format!("messages with a doubtful time in either journal: {count}; `cmtp audit verify` names the first")

@@ -10,6 +10,7 @@ use cmtp_client::audit::search::micros;
 use cmtp_client::audit::{Filter, Row, open_journal, search_rows};
 use cmtp_client::program::Progress;
 use cmtp_spec::{EntryType, Opcode};
+use cmtp_view::value::count;
 
 use crate::commands::audit::commits::pruned_note;
 use crate::commands::audit::commits::{check_unpacked, explain_keys};
@@ -186,7 +187,7 @@ impl Selection {
         if unsearched > 0 {
             terminal::say!(
                 "cmtp: warning: {} could not be fully searched; for the reasons, use `cmtp audit search --text`",
-                terminal::count(unsearched, "message")
+                count(unsearched, "message", "messages")
             );
         }
         if let Some(note) = pruned {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::Args;
-use cmtp_base::count;
 use cmtp_client::audit::export;
+use cmtp_view::value::count;
 use serde_json::json;
 
 use crate::commands::audit::progress::{bar, moved_entries, ticking};

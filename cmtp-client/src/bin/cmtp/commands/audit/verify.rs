@@ -29,6 +29,7 @@ use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::{Policy, VerifierKey};
 use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
+use cmtp_view::value::count;
 use cmtp_view::{InvalidCause, ProofVerdict};
 
 use crate::caller::PersonaArgs;
@@ -265,7 +266,7 @@ impl Verify {
             found.add(audit.findings());
             let (entries, findings) = (audit.entries(), found.shown.len() + found.more);
             progress.update(entries, || {
-                format!("{entries} entries, {}", terminal::count(findings, "finding"))
+                format!("{entries} entries, {}", count(findings, "finding", "findings"))
             });
         }
         drop(progress);
@@ -374,8 +375,8 @@ impl Verify {
 
     fn warn_of_unread(&self, unread: u64, archive: Option<&NodeArchive>) {
         if unread > 0 && self.keys.is_none() && !self.log_only && !self.is_url() {
-            let messages = if unread == 1 { "message was" } else { "messages were" };
-            say!("{unread} {messages} not read; pass {}", bucket::keys_option(archive));
+            let messages = count(unread, "message was", "messages were");
+            say!("{messages} not read; pass {}", bucket::keys_option(archive));
         }
     }
 

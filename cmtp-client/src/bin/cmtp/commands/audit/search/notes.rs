@@ -1,20 +1,28 @@
 //! The notes and warnings after the results, on standard error.
 
 use cmtp_client::audit::search::{Filter, Hint, Unsearched, UserCredentials};
+use cmtp_view::value::count;
 
 use crate::commands::audit::search::table;
-use crate::terminal::{count, printable, say};
+use crate::terminal::{printable, say};
 
 /// Warns of the requests that might match. No script takes standard error for matches.
 pub(super) fn unsearched(unsearched: &Unsearched) {
     let Unsearched { groups, erased, .. } = unsearched;
     if *erased > 0 {
-        say!("cmtp: skipped {}", count(*erased, "erased or expired request"));
+        say!(
+            "cmtp: skipped {}",
+            count(*erased, "erased or expired request", "erased or expired requests")
+        );
     }
     if groups.is_empty() {
         return;
     }
-    let requests = count(groups.values().map(|group| group.count).sum(), "more request");
+    let requests = count(
+        groups.values().map(|group| group.count).sum::<usize>(),
+        "more request",
+        "more requests",
+    );
     say!(
         "cmtp: warning: {requests} might match, but could not be fully searched; for a list, add --unsearched"
     );
@@ -77,14 +85,14 @@ pub(super) fn hint(hint: &Hint) {
             );
         }
         Hint::UnknownOutcomes(writes) => {
-            let writes = count(*writes, "write");
+            let writes = count(*writes, "write", "writes");
             say!(
                 "cmtp: left out {writes} with an unknown outcome, for which an HTTP client may have got 500; \
                  to include them, pass --status 500-504"
             );
         }
         Hint::Below(requests) => {
-            let requests = count(*requests, "request");
+            let requests = count(*requests, "request", "requests");
             say!(
                 "cmtp: left out {requests} below the target; to include them, add a --target that ends in :** (/** after a path)"
             );

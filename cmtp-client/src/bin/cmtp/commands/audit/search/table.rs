@@ -20,7 +20,7 @@ pub(super) fn row(request: &Request, node: Option<u32>, reason: Option<String>) 
     let sent = (sent != request.entry.status).then(|| format!("after status {}", sent.0));
     line([
         &entry(request.index, node),
-        &time(request),
+        &value::time_in_seconds(request.time),
         &status(request.entry.status),
         request.method().unwrap_or("-"),
         &printable(&caller(request)),
@@ -50,7 +50,12 @@ pub(super) fn call_row(request: &Request, node: Option<u32>, reason: Option<Stri
     let status = status(request.response_status());
     let call = format!("{} {method} {path} {status}{}", user(request, &call), route(request));
     let call = printable(&call) + &notes(request, None, reason);
-    call_line([&entry(request.index, node), &time(request), &printable(api), &call])
+    call_line([
+        &entry(request.index, node),
+        &value::time_in_seconds(request.time),
+        &printable(api),
+        &call,
+    ])
 }
 
 fn call_line([entry, time, api, call]: [&str; 4]) -> String {
@@ -60,10 +65,6 @@ fn call_line([entry, time, api, call]: [&str; 4]) -> String {
 /// Formats the last entry as `cmtp audit show` accepts it.
 pub(super) fn entry(index: u64, node: Option<u32>) -> String {
     format!("{}{index}", node.map(|it| format!("{it}/")).unwrap_or_default())
-}
-
-fn time(request: &Request) -> String {
-    value::calendar(request.time, |at| format!("{at:.0}"))
 }
 
 fn status(status: Status) -> String {

@@ -3,11 +3,12 @@
 use cmtp_codec::http::header_name;
 use cmtp_codec::{Body, Field, Layer};
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
+use cmtp_view::value::count;
 use cmtp_view::{BodyFormat, BodyRun, BodyText, CallBody, CallHeader, Input, TextGap, value};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use crate::terminal::{count, printable};
+use crate::terminal::printable;
 
 /// The request or the response.
 pub(super) struct Part<'a> {
@@ -136,10 +137,12 @@ impl<'a> Part<'a> {
             };
         };
         let decoded = self.decode();
-        let mut heading = count(body.len(), "byte");
+        let mut heading = count(body.len(), "byte", "bytes");
         if let Some(coding) = decoded.coding() {
-            heading +=
-                &format!(" of {coding}, decoded to {}", count(decoded.decoded().len(), "byte"));
+            heading += &format!(
+                " of {coding}, decoded to {}",
+                count(decoded.decoded().len(), "byte", "bytes")
+            );
         }
         // A body that needs no decoding is shown whole, and its control characters are escaped.
         let is_same = |own: &&str| decoded.text().is_none_or(|text| own.starts_with(text));
@@ -154,7 +157,7 @@ impl<'a> Part<'a> {
         }
         let lines = indented_lines(text.unwrap_or_default());
         let Some(joined) = decoded.joined() else { return format!("{heading}\n{lines}") };
-        let events = count(joined.events, "event");
+        let events = count(joined.events, "event", "events");
         let texts = indented_lines(&joined.labelled());
         format!("{heading}\n{side} text, joined from {events}\n{texts}{side} events\n{lines}")
     }
