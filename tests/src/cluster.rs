@@ -24,6 +24,8 @@ pub struct Cluster {
     /// The node's DID.
     pub did: String,
     config: String,
+    /// The `cmtpd` with which members begin.
+    program: PathBuf,
     network: Option<Network>,
     /// The command prefix for the clock that all members use, if it is not the real one.
     clock: Vec<String>,
@@ -45,24 +47,34 @@ impl Cluster {
     /// # Panics
     /// If it does not start.
     pub fn single_node(config: &str, network: Option<Network>) -> Self {
-        Self::first_node(config, network, Vec::new())
+        Self::first_node(config, network, Vec::new(), binary("cmtpd"))
+    }
+
+    /// Like [`Cluster::single_node`] on loopback, with another build of `cmtpd`.
+    pub fn single_node_of(program: PathBuf, config: &str) -> Self {
+        Self::first_node(config, None, Vec::new(), program)
     }
 
     /// Like [`Cluster::start`], for members and commands that use `clock`.
     pub fn with_clock(config: &str, size: usize, clock: &Clock) -> Self {
         let prefix = ["env".to_owned()].into_iter().chain(clock.variables());
-        let mut cluster = Self::first_node(config, None, prefix.collect());
+        let mut cluster = Self::first_node(config, None, prefix.collect(), binary("cmtpd"));
         cluster.init();
         cluster.grow(size);
         cluster
     }
 
-    fn first_node(config: &str, network: Option<Network>, clock: Vec<String>) -> Self {
+    fn first_node(
+        config: &str,
+        network: Option<Network>,
+        clock: Vec<String>,
+        program: PathBuf,
+    ) -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (members, did, config) = (BTreeMap::new(), String::new(), config.to_owned());
-        let mut cluster = Self { members, did, config, network, clock, folder };
+        let mut cluster = Self { members, did, config, program, network, clock, folder };
         let (data, (host, prefix)) = (cluster.folder.path().join("1"), cluster.new_machine());
-        let node = Node::start_at(&data, &cluster.config, &free_address(&host), prefix);
+        let node = cluster.start_member(&data, &host, prefix);
         succeeds(&node, &["keys", "export-root", "--no-passphrase", &cluster.root()]);
         cluster.did.clone_from(&node.did);
         cluster.members.insert(1, node);
@@ -73,7 +85,7 @@ impl Cluster {
     pub fn init(&mut self) {
         let address = free_address(self[1].address.split(':').next().unwrap_or_default());
         let prefix = self.network.as_ref().map(|network| network.prefix(1)).unwrap_or_default();
-        stdout_of(&mut on_machine(
+        stdout_of(&mut self.on_machine(
             &prefix,
             self[1].data(),
             &["cluster", "init", "--address", &address],
@@ -106,11 +118,11 @@ impl Cluster {
         let id = until("the member joins", || {
             let invitation = self.command(&["cluster", "invite"]);
             let join = ["cluster", "join", invitation.trim(), "--address", &address, "--json"];
-            let output = on_machine(&prefix, data, &join).output().expect("cmtpd starts");
+            let output = self.on_machine(&prefix, data, &join).output().expect("cmtpd starts");
             eprint!("{}", output.err());
             serde_json::from_slice::<Value>(&output.stdout).ok()?["id"].as_u64()
         });
-        self.members.insert(id, Node::start_at(data, &self.config, &free_address(&host), prefix));
+        self.members.insert(id, self.start_member(data, &host, prefix));
         id
     }
 
@@ -203,9 +215,10 @@ impl Cluster {
     pub fn cmtpd(&self, member: &Node, arguments: &[&str]) -> Output {
         match self.clock.is_empty() {
             true => member.cmtpd(arguments),
-            false => {
-                on_machine(&self.clock, member.data(), arguments).output().expect("cmtpd starts")
-            }
+            false => self
+                .on_machine(&self.clock, member.data(), arguments)
+                .output()
+                .expect("cmtpd starts"),
         }
     }
 
@@ -255,6 +268,19 @@ impl Cluster {
             .nth(3)
             .and_then(|it| it.parse().ok())
             .expect("an address")
+    }
+
+    fn start_member(&self, data: &Path, host: &str, prefix: Vec<String>) -> Node {
+        let mut node = Node::stopped(data);
+        node.program.clone_from(&self.program);
+        node.started(&self.config, &free_address(host), prefix)
+    }
+
+    /// Returns a `cmtpd` command for the machine with this command prefix.
+    fn on_machine(&self, prefix: &[String], data: &Path, arguments: &[&str]) -> Command {
+        let mut command = Command::new("env");
+        command.args(prefix).arg(&self.program).args(arguments).arg("--data").arg(data);
+        command
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
@@ -315,13 +341,6 @@ pub fn write_policies(node: &Node, text: &str) {
     fs::create_dir(&directory)
         .and_then(|()| fs::write(directory.join("a.cedar"), text))
         .expect("a file");
-}
-
-/// Returns a `cmtpd` command for the machine with this command prefix.
-fn on_machine(prefix: &[String], data: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new("env");
-    command.args(prefix).arg(binary("cmtpd")).args(arguments).arg("--data").arg(data);
-    command
 }
 
 /// Returns an address of `host` with a port that no other test uses.

@@ -70,6 +70,8 @@ pub struct Node {
     pub address: String,
     /// `did:key:…`.
     pub did: String,
+    /// The `cmtpd` of the next start, and of commands.
+    pub program: PathBuf,
     data: PathBuf,
     /// Removes the data directory on drop, if this node owns it.
     _folder: Option<TempDir>,
@@ -119,7 +121,7 @@ impl Node {
     /// If the configuration can't be written.
     pub fn launch_in(data: &Path, config: &str, wrapper: &[&str]) -> Self {
         let wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
-        Self::launch_at(data, config, &format!("127.0.0.1:{}", reserve_port()), wrapper)
+        Self::stopped(data).launch(config, &format!("127.0.0.1:{}", reserve_port()), wrapper)
     }
 
     /// Starts a node that listens on `listen`. Creates `data` if necessary.
@@ -127,22 +129,25 @@ impl Node {
     /// # Panics
     /// If the node does not come up.
     pub fn start_at(data: &Path, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
-        std::fs::create_dir_all(data).expect("the data directory is created");
-        let node = Self::launch_at(data, config, listen, wrapper);
+        Self::stopped(data).started(config, listen, wrapper)
+    }
+
+    fn started(self, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
+        std::fs::create_dir_all(&self.data).expect("the data directory is created");
+        let node = self.launch(config, listen, wrapper);
         assert!(node.is_started(), "cmtpd says that it listens");
         node
     }
 
-    fn launch_at(data: &Path, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
-        std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
-        let mut node = Self::stopped(data);
-        node.wrapper = wrapper;
-        if let Some((child, address, did)) = node.spawn(listen) {
-            *node.child() = Some(child);
-            node.address = address;
-            node.did = did;
+    fn launch(mut self, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
+        std::fs::write(self.data.join("cmtpd.toml"), config).expect("the configuration is written");
+        self.wrapper = wrapper;
+        if let Some((child, address, did)) = self.spawn(listen) {
+            *self.child() = Some(child);
+            self.address = address;
+            self.did = did;
         }
-        node
+        self
     }
 
     /// Whether it was started, and not killed since.
@@ -205,12 +210,11 @@ impl Node {
 
     /// Returns the process, its address and its DID, or `None` if it exits before it listens.
     fn spawn(&self, listen: &str) -> Option<(Child, String, String)> {
-        let program = binary("cmtpd");
         let mut command = match self.wrapper.split_first() {
-            None => Command::new(&program),
+            None => Command::new(&self.program),
             Some((wrapper, arguments)) => {
                 let mut command = Command::new(wrapper);
-                command.args(arguments).arg(&program);
+                command.args(arguments).arg(&self.program);
                 command
             }
         };
@@ -252,6 +256,7 @@ impl Node {
             child: Mutex::new(None),
             address,
             did,
+            program: binary("cmtpd"),
             data: data.to_owned(),
             _folder: None,
             wrapper: Vec::new(),
@@ -342,7 +347,7 @@ impl Node {
         if arguments.first() == Some(&"journal") {
             self.capture.await_entries();
         }
-        Command::new(binary("cmtpd"))
+        Command::new(&self.program)
             .args(arguments)
             .arg("--data")
             .arg(&self.data)
@@ -469,7 +474,7 @@ impl Home {
         self.command_of(&binary("cmtp"))
     }
 
-    /// Like [`Home::command`], with another build of `cmtp`.
+    /// Like [`Home::command`], for another program.
     pub fn command_of(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.env("CMTP_HOME", self.directory.path()).stdin(Stdio::null());

@@ -11,6 +11,7 @@ mod faults;
 mod health;
 mod joining;
 mod operations;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

@@ -1,0 +1,94 @@
+//! The upgrade of a cluster from the last release, as `docs/operations/upgrade.md` describes it.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use cmtp_harness::upstream::Upstream;
+use cmtp_tests::cluster::Cluster;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, binary, stdout_of};
+
+use crate::api::client::Call;
+use crate::cluster::{CONFIG, User};
+
+const API: &str = "[[route]]\napi = 'shop'\nto = 'UPSTREAM'\npublic = ['*']\n\
+                   [https]\nlisten = '127.0.0.1:PORT'\nplain = true\n";
+
+#[test]
+#[ignore = "tests/run cluster-upgrade"]
+fn members_are_upgraded_one_at_a_time() {
+    // [CLU-22]
+    let released = PathBuf::from(env::var_os("CMTP_RELEASED").expect("tests/run builds it"));
+    let released = released.join("cmtpd");
+    let upstream = Upstream::start();
+    let mut scene = Scene::start(&released, &upstream);
+
+    // An operator can go back until the last step.
+    scene.install(3, &binary("cmtpd"));
+    scene.install(3, &released);
+    for id in [3, 2, 1] {
+        scene.install(id, &binary("cmtpd"));
+    }
+    scene.cluster.command(&["cluster", "upgrade"]);
+    scene.cluster.command(&["member", "add", "ada", &Home::new().did]);
+    scene.call_each_member();
+
+    for id in scene.cluster.ids() {
+        let mut audit = scene.user.command(&["audit", "verify", "--policies", "journal"]);
+        let audit = audit.args(["--pin", &scene.cluster.did]).arg(scene.cluster[id].data());
+        let report = stdout_of(audit);
+        assert!(report.starts_with("sound"), "member {id}: {report}");
+    }
+}
+
+/// Three members, with a caller over QUIC and one over HTTPS.
+struct Scene {
+    cluster: Cluster,
+    /// The address of each member's HTTPS listener.
+    listeners: BTreeMap<u64, String>,
+    user: User,
+    api_key: String,
+    /// The number of writes to State, which is also the stored value.
+    writes: u32,
+}
+
+impl Scene {
+    fn start(program: &Path, upstream: &Upstream) -> Self {
+        let config = format!("{CONFIG}{}", API.replace("UPSTREAM", &upstream.url()));
+        let first = config.replace("PORT", "0");
+        let mut cluster = Cluster::single_node_of(program.to_owned(), &first);
+        let api_key = cluster.command(&["api-key", "add", "ada", "--for", "shop"]);
+        cluster.init();
+        cluster.grow(3);
+        let listeners = cluster.restart_with_ports(&config);
+        let user = User::new(cluster.any());
+        user.body(&cluster.url("0xSW:0x001:writes"), &["--data", "0"]);
+        Self { cluster, listeners, user, api_key: api_key.trim().to_owned(), writes: 0 }
+    }
+
+    fn install(&mut self, id: u64, program: &Path) {
+        self.cluster.stop(id);
+        program.clone_into(&mut self.cluster[id].program);
+        self.cluster[id].restart();
+        self.call_each_member();
+    }
+
+    /// Lets each member lead and serve both callers, and then compares the members' journals.
+    fn call_each_member(&mut self) {
+        for (id, listener) in &self.listeners {
+            self.cluster.command(&["cluster", "transfer", &id.to_string()]);
+            let stored = self.user.body(&self.cluster.url("0xS:0x001:writes"), &[]);
+            assert_eq!(stored, self.writes.to_string());
+            self.writes += 1;
+            let write = self.cluster.url("0xSW:0x001:writes");
+            self.user.body(&write, &["--data", &self.writes.to_string()]);
+            for line in ["GET /orders", "POST /orders"] {
+                let bearer = format!("Bearer {}", self.api_key);
+                let call = Call::new(line).header("authorization", &bearer);
+                until(line, || call.try_to(listener).ok().filter(|it| it.status() == 200));
+            }
+        }
+        self.cluster.command(&["cluster", "check"]);
+    }
+}
