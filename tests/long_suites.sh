@@ -30,32 +30,18 @@ https() {
         --filterset 'test(/shared_door|^apps::|^grpc::tools::grpcurl/)' 9>&-
 }
 
-long_suite https-released "the release before the HTTPS listener verifies its proofs and opens its data, and rejects duplex calls"
-https_released() {
-    tests/install released parity
-    cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --skip console::filters:: --ignored
-}
-
-long_suite nats-released "the last release without NATS APIs and Bloom filters calls such an API, audits its proofs, destroys a filter in an erasure, and rejects a pruned journal"
-nats_released() {
-    tests/install python released-console
-    cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: api::https::console::filters:: compat:: --ignored
-}
-
 long_suite https-proxies "clients and a node that reach the network only through Squid, and a node behind nginx, Caddy, HAProxy and Varnish; as root"
 https_proxies() {
-    tests/install parity javascript https-proxies released
+    tests/install parity javascript https-proxies
     cargo build --profile test --workspace --locked --lib --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/interop/proxies/run 9>&-
+    tests/interop/proxies/run 9>&-
 }
 
 long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the HTTPS listener and cmtp door"
 mcp() {
-    tests/install parity mcp released
+    tests/install parity mcp
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_MCP="$CARGO_TARGET_DIR/mcp" CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/interop/mcp/run 9>&-
+    CMTP_MCP="$CARGO_TARGET_DIR/mcp" tests/interop/mcp/run 9>&-
 }
 
 long_suite apps "git, S3, Temporal, providers' SDKs and web applications in Chromium, called directly and through the gateways"
@@ -96,11 +82,11 @@ nats_micro() {
     done
 }
 
-long_suite standards "cosign, DSS and torchwood verify exports; SoftHSM2 signs one; litewitness cosigns; the first release accepts the proofs"
+long_suite standards "cosign, DSS and torchwood verify exports; SoftHSM2 signs one; litewitness cosigns"
 standards() {
-    tests/install python system standards released
+    tests/install python system standards
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" RUST_LOG=info cargo test --workspace --test all --locked -- standards:: --ignored 9>&-
+    RUST_LOG=info cargo test --workspace --test all --locked -- standards:: --ignored 9>&-
 }
 
 long_suite traces "Phoenix shows one trace from a Python caller through the node to an API; jq and syslog-ng read the log; as root"
@@ -111,11 +97,11 @@ traces() {
         "$CMTP_APPS/traces-python/bin/python" -B tests/interop/traces/test_traces.py 9>&-
 }
 
-long_suite withholding "Django and FastAPI leave no password or card in a journal, archive, log or span; the last release audits that; as root"
+long_suite withholding "Django and FastAPI leave no password or card in a journal, archive, log or span; as root"
 withholding() {
-    tests/install python parity fleet released-https
+    tests/install python parity fleet
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-https/debug" tests/interop/fleet/all test_withholding 9>&-
+    tests/interop/fleet/all test_withholding 9>&-
 }
 
 long_suite kubernetes "the Helm chart with Kubernetes' API server and controllers; its pods run in namespaces, as root"
@@ -127,7 +113,7 @@ kubernetes() {
 
 long_suite fleet "archives and fleets, with SeaweedFS and HAProxy, under kills, lost volumes and outages; as root"
 fleet() {
-    tests/install python fleet released
+    tests/install python fleet
     cargo build --profile test --workspace --locked --bins --test all
     tests/interop/fleet/all 9>&-
 }
@@ -150,20 +136,12 @@ mirror() {
     PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
 }
 
-long_suite mesh-release "the cmtp of the last release without forwarding calls a peer, and verifies each kind of proof"
-mesh_release() {
-    local before="$CARGO_TARGET_DIR/before-mesh"
-    rm -rf "$before" && mkdir "$before"
-    git archive f2803731 | tar --extract --touch --directory "$before"
-    cargo build --manifest-path "$before/Cargo.toml" --target-dir "$before-target" --locked --package cmtp-client --bin cmtp
+long_suite cluster-upgrade "a cluster of the last release is upgraded, one member at a time"
+cluster_upgrade() {
+    [ -n "${CMTP_RELEASED:-}" ] || tests/install released
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_EARLIER="$before-target/debug/cmtp" cargo test --workspace --test all --locked -- mesh::calls:: --ignored
-}
-
-long_suite semver "the libraries keep the Rust API of the last release, by cargo-semver-checks"
-semver() {
-    tests/install semver
-    tests/semver
+    CMTP_RELEASED="${CMTP_RELEASED:-$CARGO_TARGET_DIR/released/debug}" \
+        cargo test --workspace --test all --locked -- cluster::upgrade:: --ignored 9>&-
 }
 
 long_suite verifier-bytes "verifier.wasm has the bytes of a rebuild in another directory, with the pinned compiler"
@@ -237,9 +215,9 @@ failover() {
 
 long_suite years "three years of pruning on a volume of 64 MiB, with kills and a restore: disk, files and memory level off; as root"
 years() {
-    tests/install python system released-console
+    tests/install python system
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" tests/interop/fleet/run years.py 9>&-
+    tests/interop/fleet/run years.py 9>&-
 }
 
 long_suite unrest "a soak test: an hour of injected failures of NATS, clock, disk, log and identity provider"

@@ -138,7 +138,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # Some suites build an earlier release.
+          # The suite cluster-upgrade builds the last release.
           fetch-depth: 0
       - *go
       - *node

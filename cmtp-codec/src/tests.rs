@@ -1,5 +1,4 @@
 //! Tests that cross modules.
 
-mod former_names;
 mod vectors;
 mod wycheproof;

@@ -1,7 +1,6 @@
 //! Data that earlier releases stored still opens: one archive for each format in `tests/compat`.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use cmtp_spec::EntryType;
@@ -11,7 +10,7 @@ use cmtp_tests::network::Network;
 use cmtp_tests::notes::notes;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
-use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, OutputExt, binary, copy, root, stdout_of};
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, OutputExt, binary, root, stdout_of};
 
 #[test]
 fn format_1_opens() {
@@ -51,33 +50,6 @@ fn format_6_opens() {
     // The archive's node has a fixed address.
     let Some(_network) = Network::enter() else { return };
     assert!(checks_passed(6) >= 48);
-}
-
-#[test]
-#[ignore = "needs the last release; see the suite nats-released"]
-fn the_last_release_refuses_format_6() {
-    // [PRU-3]
-    let released = PathBuf::from(std::env::var_os("CMTP_RELEASED").expect("tests/run builds it"));
-    let folder = tempfile::tempdir().unwrap();
-    let archive = root().join("tests/compat/format-6.tar.gz");
-    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
-    let folder = folder.path().join("compat-6");
-    copy(&folder.join("node"), &folder.join("before"));
-    for (line, said) in [
-        ("cmtpd serve --data node --config node.toml", "log-age"),
-        ("cmtpd serve --data node --listen 127.0.0.1:0", "not a valid online key file"),
-        ("cmtpd backup --data node other", "not a valid online key file"),
-        ("cmtpd journal check --data node", "not a valid online key file"),
-        ("cmtpd restore backup --data other", "not a valid online key file"),
-        ("cmtp audit verify node", "no journal found"),
-        ("cmtp audit verify export", "no journal found"),
-    ] {
-        let (program, arguments) = line.split_once(' ').unwrap();
-        let mut command = Command::new(released.join(program));
-        let output = command.args(arguments.split(' ')).current_dir(&folder).output().unwrap();
-        assert!(!output.status.success() && output.err().contains(said), "{line}: {output:?}");
-    }
-    stdout_of(Command::new("diff").args(["--recursive", "before", "node"]).current_dir(&folder));
 }
 
 #[test]

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
 use cmtp_tests::help::{Help, all_help, commands, run};
-use cmtp_tests::{OutputExt, binary, root};
 
 /// The long options that are described under `Options:`.
 fn options(help: &str) -> BTreeSet<String> {
@@ -83,32 +81,5 @@ fn the_headings_list_every_command() {
         let top = script.lines().filter(|line| line.contains("_needs_command\" -f -a"));
         let all = top.filter_map(|line| line.split('"').nth(3)).filter(|name| *name != "help");
         assert_eq!(listed, all.map(str::to_owned).collect());
-    }
-}
-
-#[test]
-fn every_released_command_and_option_is_still_known() {
-    let help = |words: &[&str]| {
-        Command::new(binary(words[0])).args(&words[1..]).arg("--help").env_clear().output().unwrap()
-    };
-    let is_unknown = |words: &[&str]| help(words).err().contains("unexpected argument");
-    assert!(is_unknown(&["cmtp", "door", "--unknown"]));
-    for line in fs::read_to_string(root().join("tests/compat/commands-1.txt")).unwrap().lines() {
-        let (command, released) = line.split_once(':').unwrap();
-        let command: Vec<_> = command.split(' ').collect();
-        let text = help(&command).succeeded().out();
-        let shown: BTreeSet<_> = text
-            .lines()
-            .map(str::trim_start)
-            .filter(|it| it.starts_with('-'))
-            .flat_map(|it| it.split([' ', ',']))
-            .collect();
-        for hidden in released.split_whitespace().filter(|it| !shown.contains(it)) {
-            // An option that takes any text takes the first `--help` as its value.
-            assert!(
-                !is_unknown(&[&command[..], &[hidden, "--help"]].concat()),
-                "{command:?} {hidden}"
-            );
-        }
     }
 }

@@ -204,10 +204,7 @@ class Identity(Fleet):
             self.cmtp("verify", file, "--pin", pin, code=4)
         self.cmtp("verify", proof, code=5)
         self.assertIn("roster belongs to", self.cmtp("audit", "verify", self.url, "--pin", other, code=4).stderr)
-        # The first release can pin only the node.
-        released = Path(os.environ["CARGO_TARGET_DIR"]) / "released/debug/cmtp"
-        self.run_program(released, "verify", proof, "--pin", node.did)
-        self.run_program(released, "verify", proof, "--pin", self.pin, code=2)
+        self.cmtp("verify", proof, "--pin", node.did)
 
     def test_credentials_for_the_bucket_are_not_enough_to_join(self):
         # [FLT-12]

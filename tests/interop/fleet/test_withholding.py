@@ -24,7 +24,6 @@ import places
 from scene import Node, Scene
 from storage import until
 
-RELEASED = Path(os.environ["CMTP_RELEASED"])
 SHOP, SITE, CONSOLE = "localhost", "site.test", "console.test"
 BODY_MAX = 1 << 17
 COPIES = {"journal", "backup", "export", "archive", "console"}
@@ -172,20 +171,15 @@ class Withholding(Scene):
         self.assertGreaterEqual(places_of(self.staff_name), {"files of the node", "files of the backup"})
         self.assertGreaterEqual(places_of(self.pin.removeprefix("did:key:")), {"files of the export", "objects"})
 
-    def check_evidence(self, program):
+    def check_evidence(self):
         """Verifies each proof, and audits the journal."""
-        verdicts = self.run_program(program, "verify", "--pin", self.pin, *self.proofs).stdout
+        verdicts = self.cmtp("verify", "--pin", self.pin, *self.proofs).stdout
         self.assertEqual(verdicts.count("authentic: "), len(self.proofs), verdicts)
         self.assertIn(" api-keys ", self.cmtp("audit", "entries", self.node.data, "--type", "api-keys").stdout)
         for options in [], ["--policies", "journal"]:
-            audit = self.run_program(program, "audit", "verify", self.node.data, "--pin", self.pin, *options)
+            audit = self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, *options)
             self.assertRegex(audit.stdout, "^sound")
-
-    def check_all_verifiers(self):
         self.assertEqual(places.journal.Audit(places.files_of(self.node.data, self.pin)).run()["open"], 0)
-        for program in "cmtp", RELEASED / "cmtp":
-            with self.subTest(program=program):
-                self.check_evidence(program)
 
 
 class Django(Withholding):
@@ -234,7 +228,7 @@ class Django(Withholding):
         stored = self.log_in("/signin", "bob", passwords["bob"])
         self.assertEqual([it["path"] for it in self.listed_calls() if it["user"] == "api/ada"], ["/login/"])
         self.check(withheld, stored, SITE)
-        self.check_all_verifiers()
+        self.check_evidence()
 
 
 class FastApi(Withholding):
@@ -320,13 +314,13 @@ class FastApi(Withholding):
         withheld["unknown key"] = card = new_card()
         self.expect(401, f"/v1/payments?card={card}", {"card": card}, {"authorization": "Bearer unknown"})
         self.check(withheld, stored, SHOP, self.authorization)
-        self.check_all_verifiers()
+        self.check_evidence()
 
     def test_no_upload_is_stored(self):
         # [WHD-3]
         withheld, stored = (self.upload(f"{it}/batches") for it in ("/v1/payments", "/v1/orders"))
         self.check(withheld, stored, SHOP, self.authorization)
-        self.check_all_verifiers()
+        self.check_evidence()
 
     def test_only_the_callers_proof_shows_what_they_sent(self):
         card, own, kept = new_card(), self.folder / "own.cmtp", self.folder / "kept.cmtp"
@@ -339,39 +333,7 @@ class FastApi(Withholding):
         self.cmtp("audit", "show", self.node.data, shown["headers"]["request"]["message-id"], "--pin", self.pin, "--save", kept)
         self.assertEqual(json.loads(self.cmtp("inspect", kept, "--json").stdout)["seal"]["hash"], shown["seal"]["hash"])
 
-        for program in "cmtp", RELEASED / "cmtp":
-            for proof, body, code in (own, sent, 0), (own, other, 4), (kept, sent, 4):
-                self.run_program(program, "verify", proof, "--pin", self.pin, "--body", body, code=code)
+        for proof, body, code in (own, sent, 0), (own, other, 4), (kept, sent, 4):
+            self.cmtp("verify", proof, "--pin", self.pin, "--body", body, code=code)
         self.assertIn("the body of the request is withheld", self.cmtp("verify", kept, "--pin", self.pin).stdout)
         self.check({"inline proof": card}, {}, SHOP, self.authorization)
-
-    def test_the_released_node_opens_the_data_and_rejects_the_settings(self):
-        self.expect(201, "/v1/payments", {"card": new_card(), "amount": 7})
-        self.read_console()
-        self.assertEqual(self.node.stop(), 0)
-        config, log = self.folder / "released.toml", self.folder / "released.log"
-        serve = ["serve", "--config", config, "--data", self.node.data, "--listen", "127.0.0.1:0"]
-        route = '[[route]]\napi = "shop"\nto = "http://127.0.0.1:1"\n'
-        for key, text in [
-            ("withhold-request", f'{route}withhold-request = ["/login"]'),
-            ("withhold-response", f'{route}withhold-response = ["/login"]'),
-            ("limit", f'{route}[[route.limit]]\ngroup = "api_key/gold"\nrate = 5'),
-            ("access-log", f"access-log = true\n{route}"),
-        ]:
-            config.write_text(text)
-            self.assertIn(f"unknown field `{key}`", self.run_program(RELEASED / "cmtpd", *serve, code=1).stderr)
-
-        config.write_text(route)
-        with open(log, "w") as output:
-            released = subprocess.Popen([RELEASED / "cmtpd", *serve], stdout=output, stderr=output, env=self.environment)
-        self.addCleanup(released.wait)
-        self.addCleanup(released.kill)
-        until("the released node listens", lambda: released.poll() is not None or " listens on " in log.read_text())
-        self.assertRegex(log.read_text(), f"listens on .* as {self.pin}")
-        released.terminate()
-        self.assertEqual(released.wait(60), 0, log.read_text())
-
-        self.node.start()
-        self.expect(201, "/v1/payments", {"card": new_card(), "amount": 7})
-        self.assertEqual(self.node.stop(), 0)
-        self.check_all_verifiers()

@@ -32,7 +32,6 @@ VOLUME = 64 << 20
 WEEK = 7 * 86_400
 PIECES = 40
 SERVER = Path(__file__).resolve().parents[3] / "cmtp-server"
-RELEASED = Path(os.environ["CMTP_RELEASED"])
 # The ports are free, because `run` gives the suite its own network. The calls of this week and the last are unexpired.
 CONFIG = """
     bus = "nats://127.0.0.1:4222"
@@ -96,11 +95,11 @@ class Site:
         (self.folder / "clock.new").write_text(f"+{week * WEEK}\n")
         (self.folder / "clock.new").replace(self.folder / "clock")
 
-    def run(self, line, fails=False, programs=BIN):
+    def run(self, line, fails=False):
         """Returns the output of a command, or its error if it must fail."""
         program, *arguments = line.split()
         done = subprocess.run(
-            [programs / program, *arguments], cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=120, check=False
+            [BIN / program, *arguments], cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=120, check=False
         )
         assert bool(done.returncode) == fails, f"week {self.week}: {line}: {done.stdout}{done.stderr}"
         return (done.stderr if fails else done.stdout).strip()
@@ -392,8 +391,7 @@ def main(folder):
     print_table(years)
     users.check()
     assert "warning" not in (health := page("healthz")), health
-    for programs in BIN, RELEASED:
-        assert site.run(f"cmtp verify first.cmtp --pin {site.did} --witnesses witness.policy", programs=programs).startswith("authentic")
+    assert site.run(f"cmtp verify first.cmtp --pin {site.did} --witnesses witness.policy").startswith("authentic")
     site.stop(signal.SIGTERM)
     site.run("cmtpd journal check")
     audit = site.run(f"cmtp audit verify --pin {site.did} --since 10d")

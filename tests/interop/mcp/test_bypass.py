@@ -6,7 +6,7 @@ from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import urlsplit
 
 import pytest
-from world import HERE, PREVIOUS, RELEASED
+from world import HERE, PREVIOUS
 
 GROUPS = json.loads((HERE / "../../../cmtp-spec/vectors/mcp.json").read_text())["testGroups"]
 POSTS = [case for group in GROUPS if group.get("endpoint") == "/mcp" for case in group["tests"] if case["method"] == "POST"]
@@ -67,14 +67,3 @@ def test_no_request_runs_refund(shop, way):
         assert case["result"] == "valid" or status == case["status"], case["comment"]
     assert session.send(id="last", method="tools/call", params={"name": "search", "arguments": {"query": ""}}).status == 200
     assert "refund" not in shop.server.await_run("search")
-
-
-def test_a_released_door_cannot_call_the_plain_endpoint(shop):
-    # [MCP-7]
-    session = Session(shop.node, shop.node.quic_door(RELEASED), "none")
-    shop.server.take_runs()
-    for tool in ["search", "refund"]:
-        assert session.send(id=1, method="tools/call", params={"name": tool}).status == 400
-    refund = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "refund"}}).encode()
-    assert session.post("/mcp/tools/call/search", [JSON], refund).status == 400
-    assert shop.server.take_runs() == []

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from world import CURRENT, PREVIOUS, RELEASED, SDKS, check_agent
+from world import BIN, CURRENT, PREVIOUS, SDKS, check_agent
 
 AGENTS = [(sdk, PREVIOUS) for sdk in SDKS] + [(sdk, CURRENT) for sdk in SDKS if sdk.endswith("2")]
 
@@ -35,11 +35,11 @@ def test_the_release_verifies_the_proofs_and_audits_the_decisions(shop):
     }
     assert expected <= {(call["target"], call["status"]) for call in calls}
 
-    report = json.loads(world.run(RELEASED / "cmtp", "audit", "verify", node.data, "--pin", node.did, "--policies", "journal", "--json"))
+    report = json.loads(world.run(BIN / "cmtp", "audit", "verify", node.data, "--pin", node.did, "--policies", "journal", "--json"))
     assert report["verdict"] == "sound" and report["counts"]["decisions"] >= len(calls), report
     assert report["counts"]["decisions-not-checked"] == 0, report
 
     for folder in node.proofs:
-        lines = world.run(RELEASED / "cmtp", "verify", "--pin", node.did, *sorted(folder.glob("*.cmtp")))
+        lines = world.run(BIN / "cmtp", "verify", "--pin", node.did, *sorted(folder.glob("*.cmtp")))
         assert "consistent" not in lines
         assert "POST /mcp/tools/call/search" in lines and "POST /mcp/tools/call/refund" in lines

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-BIN, RELEASED, TOOLS = (Path(os.environ[name]) for name in ("CMTP_BIN", "CMTP_RELEASED", "CMTP_MCP"))
+BIN, TOOLS = (Path(os.environ[name]) for name in ("CMTP_BIN", "CMTP_MCP"))
 NODE_JS = TOOLS / "node/bin/node"
 MODULES = TOOLS / "npm/node_modules"
 CURRENT, PREVIOUS = "2026-07-28", "2025-11-25"
@@ -117,15 +117,15 @@ class Node:
             (self.world.folder / "persona").write_text(re.search(r"did:key:\w+", self.world.run(BIN / "cmtp", "id", "show"))[0])
         return (self.world.folder / "persona").read_text()
 
-    def door(self, *arguments, programs=BIN):
+    def door(self, *arguments):
         """Starts a caller's door whose scope has the whole API, and returns its origin."""
         name = f"door-{len(self.proofs)}"
         self.proofs.append(self.world.folder / name)
         options = ["--pin", self.did, "--write", "0xS:tools:**", "--listen", "127.0.0.1:0", "--keep", self.proofs[-1]]
-        return self.world.start(name, programs / "cmtp", "door", *arguments, *options)
+        return self.world.start(name, BIN / "cmtp", "door", *arguments, *options)
 
-    def quic_door(self, programs=BIN):
-        return self.door(f"cmtp://{self.address}", "--for", "tools", programs=programs)
+    def quic_door(self):
+        return self.door(f"cmtp://{self.address}", "--for", "tools")
 
     def calls(self):
         """Returns the API's calls in the journal."""

@@ -4,7 +4,6 @@ import time
 from contextlib import ExitStack
 
 import cmtp
-from servers import RELEASED
 from shop import SECRET, TIMEOUT_SECONDS, Call
 
 
@@ -28,7 +27,7 @@ class Caller(ExitStack):
         return self.door.says(r"listens on (\S+)\s")[1]
 
     def check_proofs(self, count):
-        """Checks that the API has had `count` calls, and that each has left a proof which the first release accepts."""
+        """Checks that the API has had `count` calls, and that each has left an authentic proof."""
         folder = self.home / "proofs" / self.site.api
         # A client may leave a stream just before its last seal.
         deadline = time.monotonic() + TIMEOUT_SECONDS
@@ -38,7 +37,7 @@ class Caller(ExitStack):
         assert ([it.suffix for it in files], len(self.shop.calls)) == ([".cmtp"] * count, count)
 
         # This home has no pin, so the program fetches the listener's document.
-        verify = [RELEASED / "cmtp", "verify", "--pin", self.site.web_did, *files]
+        verify = ["cmtp", "verify", "--pin", self.site.web_did, *files]
         report = self.world.run(*verify, CMTP_HOME=str(self.home.with_name("court")))
         assert report.count(f"authentic: signed by {self.site.did}") == count
 

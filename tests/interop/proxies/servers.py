@@ -9,11 +9,10 @@ from authority import PrivateAuthority
 from world import BIN, until
 
 TOOLS = Path(os.environ["CARGO_TARGET_DIR"])
-RELEASED = Path(os.environ["CMTP_RELEASED"])
 SQUID = "10.0.1.1", 3128
 DOMAIN = "shop.test"
 # Only Squid knows these names. Each also has the prefix `open-`, for an API that checks no credentials.
-ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "released", "outside"], 10)}
+ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "outside"], 10)}
 FRONTS = ["nginx", "haproxy", "varnish"]
 BACKEND = "127.0.0.1:8080"
 
@@ -86,9 +85,9 @@ class Servers:
         self.start_listening("squid", "{}:{}".format(*SQUID), TOOLS / "squid/squid", "-N", "-f", folder / "squid.conf")
         return folder / "access.log"
 
-    def start_node(self, name, *options, programs=BIN):
+    def start_node(self, name, *options):
         """Returns its DID."""
-        process = self.start("operator", programs / "cmtpd", "serve", "--data", name, *options)
+        process = self.start("operator", BIN / "cmtpd", "serve", "--data", name, *options)
         return process.says(r"cmtpd listens on \S+ as (did:key:\w+)\s")[1]
 
     def add_key(self, name):
@@ -109,11 +108,11 @@ class Servers:
         options = ["--listen", "127.0.0.1:0", "--api", f"llm={self.shop.url}", "--https", host, "--auth", "api"]
         return Site(host, "llm", self.start_node("open", *options, *self.tls_options))
 
-    def start_shared_door(self, name, programs):
-        """Starts a node and a shared door, which are both of one release."""
-        did = self.start_node(name, "--listen", "127.0.0.1:0", "--api", f"orders={self.shop.url}", programs=programs)
+    def start_shared_door(self, name):
+        """Starts a node and a shared door."""
+        did = self.start_node(name, "--listen", "127.0.0.1:0", "--api", f"orders={self.shop.url}")
         options = ["--for", "orders", "--data", name, "--state", f"{name}-door", "--listen", f"{ADDRESSES[name]}:443"]
-        door = self.start("operator", programs / "cmtpd", "door", *options, *self.tls_options)
+        door = self.start("operator", BIN / "cmtpd", "door", *options, *self.tls_options)
         door.says("listens on https")
         return Site(f"{name}.{DOMAIN}", "orders", did, door.says(r"cmtp_[\w-]{20,}")[0])
 

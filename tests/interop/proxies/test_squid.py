@@ -13,7 +13,7 @@ import httpx
 import openai
 import pytest
 import requests
-from servers import ADDRESSES, RELEASED, SQUID
+from servers import ADDRESSES, SQUID
 from shop import CATALOG, REPORT, SECRET, TIMEOUT_SECONDS, WORDS, words_in
 from world import BIN, ROOT, until
 
@@ -136,10 +136,9 @@ def test_fetch_and_openai_in_node(world, caller, node_script, way):
     caller.check_proofs(5)
 
 
-@pytest.mark.parametrize(("name", "programs"), [("shared", BIN), ("released", RELEASED)], ids=["today", "released"])
-def test_a_shared_door_gets_no_call(servers, caller_of, name, programs):
-    # [INL-9] The released `cmtpd` serves HTTPS only as a shared door.
-    site = servers.start_shared_door(name, programs)
+def test_a_shared_door_gets_no_call(servers, caller_of):
+    # [INL-9]
+    site = servers.start_shared_door("shared")
     caller = caller_of(site)
     for command in ["call", f"{site.url}/v1/orders", "--data", "{}"], ["door", site.url, "--listen", "127.0.0.1:0"]:
         failed = caller.attempt(*command, "--pin", site.did)

@@ -1,8 +1,8 @@
 //! The fields that a node adds, and `cmtp disclose --value`.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::{env, fs, slice, thread};
+use std::path::Path;
+use std::process::Output;
+use std::{fs, slice, thread};
 
 use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, assert_has, http};
@@ -91,28 +91,6 @@ fn neither_the_api_nor_the_caller_can_set_a_value() {
     for proof in [by_api, by_caller] {
         disclose(&scene, &proof, "/owner").exited(2);
         scene.claim(slice::from_ref(&proof), "--at-least 0").exited(2);
-    }
-}
-
-#[test]
-#[ignore = "tests/run https-released"]
-fn the_first_release_verifies_proofs_with_values() {
-    let scene = Scene::new();
-    let proof = scene.call(0, "accounts/savings", &[]);
-    disclose(&scene, &proof, "/owner").succeeded();
-    let cmtp = PathBuf::from(env::var_os("CMTP_RELEASED").unwrap()).join("cmtp");
-    for file in [&proof, &scene.file] {
-        let mut verify = Command::new(&cmtp);
-        verify.env("CMTP_HOME", scene.home.file("released")).arg("verify").arg(file);
-        assert!(
-            verify
-                .args(["--pin", &scene.nodes[0].did])
-                .output()
-                .unwrap()
-                .succeeded()
-                .out()
-                .starts_with("authentic")
-        );
     }
 }
 

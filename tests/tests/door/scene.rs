@@ -2,12 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cmtp_tests::{Capture, Home, Node, OutputExt, Running, binary};
+use cmtp_tests::{Capture, Home, Node, OutputExt, Running};
 
 /// A door and its owner.
 pub struct Door {
@@ -39,15 +39,10 @@ impl Door {
 
     /// Like [`Door::open`], for the user of `home`.
     pub fn open_as(home: Home, node: &Node, options: &[&str]) -> Self {
-        Self::open_program(&binary("cmtp"), home, node, options)
-    }
-
-    /// Like [`Door::open_as`], with another build of `cmtp`.
-    pub fn open_program(program: &Path, home: Home, node: &Node, options: &[&str]) -> Self {
         let grant = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
         let token = node.grant(&home.did, &grant);
         let socket = home.file("door/socket");
-        let mut command = home.command_of(program);
+        let mut command = home.command();
         command.args(["door", &format!("cmtp://{}", node.address), "--token", &token, "--socket"]);
         command.arg(&socket).args(options).stdout(Stdio::piped());
         let capture = Capture::new();

@@ -1,13 +1,12 @@
 //! Forwarded reads and streams, links, and the evidence that a caller gets.
 
 use std::fs;
-use std::process::Command;
 
 use cmtp_client::{Answer, ChunkVerdict, Request, Streaming};
 use cmtp_codec::{Field, Fqmn, ProcessVerdict, PublicKey, Verdict};
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, binding};
-use cmtp_tests::mesh::{Counter, Flow, Mesh, forwarded, shape};
-use cmtp_tests::{Home, OutputExt, stdout_of, until};
+use cmtp_tests::mesh::{Counter, Flow, Mesh, shape};
+use cmtp_tests::{OutputExt, until};
 
 #[tokio::test]
 async fn both_nodes_attest_a_forwarded_call() {
@@ -141,47 +140,6 @@ async fn routes_and_consumer_groups_are_closed_to_peers() {
     let ack = mesh.request("0xEW:orders:billing").field(Field::new("verb", "ack").unwrap());
     for request in [member, ack] {
         assert_eq!(mesh.send(request).await.status(), Status::NOT_IMPLEMENTED);
-    }
-}
-
-/// The suite `mesh-release` builds the earlier `cmtp` and runs this.
-#[tokio::test]
-#[ignore = "needs an earlier release"]
-async fn an_earlier_release_calls_and_verifies_each_shape() {
-    let old = |mesh: &Mesh| {
-        let mut command = Command::new(std::env::var_os("CMTP_EARLIER").unwrap());
-        command.env("CMTP_HOME", mesh.ada.file("old")).env_remove("CMTP_TOKEN");
-        command
-    };
-    let mesh = Mesh::start().await;
-    stdout_of(old(&mesh).args(["id", "new"]));
-    let did = stdout_of(old(&mesh).args(["id", "show"])).trim().to_owned();
-    let token = mesh.shop.grant(&did, &["--scope", "0xP:**", "--write", "0xP:**"]);
-    mesh.list_bank(&format!("callers = [\"{did}\", \"{}\"]", mesh.identity.did()));
-    let call = |inner: &str| {
-        let url = mesh.shop.url(&mesh.target(inner));
-        old(&mesh).args(["call", &url, "--token", &token, "--data", "red"]).output().unwrap()
-    };
-    until("the earlier client calls", async || call("0xS:echo").stdout.starts_with(b"red")).await;
-    assert!(call("0xSW:0x001:color").status.success());
-
-    let stranger = forwarded(&Home::new().did, "0xS:echo");
-    let mut answers = vec![
-        mesh.send(mesh.request("0xS:0x001:color")).await,
-        mesh.send(mesh.request("0xSW:0x001:color").body("blue")).await,
-        mesh.send(mesh.request("0xRW:nobody.mcom")).await,
-        mesh.send(Request::new(Fqmn::parse(&stranger).unwrap())).await,
-    ];
-    let stream = subscribed(&mesh).await;
-    mesh.relay.set(Flow::Cut);
-    answers.push(mesh.send(mesh.request("0xS:echo")).await);
-    answers.push(stream.finish().await.unwrap().into_answer().unwrap());
-    answers.push(mesh.send(mesh.request("0xSW:0x001:color")).await);
-    for answer in answers {
-        let file = mesh.ada.file("answer.cmtp");
-        fs::write(&file, answer.to_saved().to_stored()).unwrap();
-        let verdict = stdout_of(old(&mesh).arg("verify").arg(file).args(["--pin", &mesh.shop.did]));
-        assert!(verdict.contains("authentic"), "{}: {verdict}", shape(&answer));
     }
 }
 

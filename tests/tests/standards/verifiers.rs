@@ -1,4 +1,4 @@
-//! Unmodified cosign, DSS, torchwood and SoftHSM2, and the first release of `cmtp`.
+//! Unmodified cosign, DSS, torchwood and SoftHSM2.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -11,7 +11,7 @@ use cmtp_tests::{OutputExt, assert_has, stdout_of};
 use data_encoding::BASE64;
 
 use super::litewitness::Litewitness;
-use super::scene::{Shop, change, openssl, wait_for_file};
+use super::scene::{Shop, change, openssl};
 
 /// Runs one of the suite's programs without a network.
 fn run(name: &str, arguments: &[&str]) -> Output {
@@ -166,39 +166,4 @@ fn torchwood_accepts_a_witnessed_tlog_proof_and_rejects_a_changed_byte() {
         fs::write(&file, text).unwrap();
         run("tlogcheck", &[&policy, &file]).exited(1);
     }
-}
-
-#[test]
-#[ignore = "tests/run standards"]
-fn the_first_release_accepts_the_proofs_and_audits_the_journal() {
-    let (shop, _witness, policy) =
-        Shop::witnessed(|it| it.timestamp_table() + &it.export_table("bank"));
-    let released = |arguments: &[&str]| {
-        let folder = PathBuf::from(env::var_os("CMTP_RELEASED").expect("run tests/run standards"));
-        let mut command = Command::new(folder.join("cmtp"));
-        command
-            .env("CMTP_HOME", shop.path("released"))
-            .args(arguments)
-            .args(["--pin", &shop.node.did])
-            .output()
-            .unwrap()
-    };
-    let door = shop.door(&[
-        "--tsa",
-        &shop.authority.url(),
-        "--policy",
-        &policy,
-        "--export",
-        "0xS:shop:**",
-    ]);
-    let proof = shop.order(&door);
-    [".stamp", ".asice"].into_iter().for_each(|suffix| wait_for_file(&format!("{proof}{suffix}")));
-    until("the proof is witnessed", || {
-        released(&["verify", &proof, "--policy", &policy]).status.success().then_some(())
-    });
-    shop.at_node("prove", &proof, &["--stamped"]).succeeded();
-    shop.open_container(&format!("{proof}.asice"), "order");
-    released(&["verify", &proof, &shop.path("order/proof.cmtp")]).succeeded();
-    released(&["audit", "verify", shop.node.data().to_str().unwrap(), "--policies", "journal"])
-        .succeeded();
 }

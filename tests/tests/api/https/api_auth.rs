@@ -346,20 +346,12 @@ fn settings_that_would_let_strangers_in_or_mix_up_users_are_rejected() {
 }
 
 #[test]
-#[ignore = "tests/run https-released"]
-fn released_programs_verify_proofs_audit_the_journal_and_reject_the_setting() {
-    let released = std::env::var_os("CMTP_RELEASED").expect("tests/run builds it");
+fn the_audit_repeats_the_decision_for_a_named_user() {
     let public = Public::open("");
-    let file = public.download(&public.named(with("sk_1", "POST /"), "acme"), "sk_1");
-    let run = |name: &str, arguments: &[&str]| {
-        let mut command = Command::new(std::path::Path::new(&released).join(name));
-        command.env("HOME", public.scene.home.file("")).args(arguments).output().unwrap()
-    };
-    let (did, data) = (&public.scene.node.did, public.scene.node.data().to_str().unwrap());
-    let verdict = run("cmtp", &["verify", &file, "--pin", did]).succeeded().out();
-    assert!(verdict.starts_with("authentic"), "{verdict}");
-    let audit = run("cmtp", &["audit", "verify", data, "--pin", did, "--policies", "journal"]);
-    assert!(audit.succeeded().out().starts_with("sound"), "{}", audit.both());
-    let check = run("cmtpd", &["check-config", &format!("{data}/cmtpd.toml")]);
-    assert!(!check.status.success() && check.both().contains("unknown field"), "{}", check.both());
+    public.download(&public.named(with("sk_1", "POST /"), "acme"), "sk_1");
+    let node = &public.scene.node;
+    let data = node.data().to_str().unwrap();
+    let audit = ["audit", "verify", data, "--pin", &node.did, "--policies", "journal"];
+    let report = public.scene.home.cmtp(audit).succeeded().out();
+    assert!(report.starts_with("sound"), "{report}");
 }

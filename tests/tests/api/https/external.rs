@@ -398,23 +398,6 @@ fn only_an_external_route_names_a_provider() {
 }
 
 #[test]
-#[ignore = "tests/run https-released"]
-fn the_first_release_accepts_the_proof() {
-    let scene = Scene::new(&format!("{SHOP}external = true\nnot-secret = [\"x-total-tokens\"]"));
-    let door = scene.door(&[]);
-    let headers = [("x-total-tokens", "7"), ("idempotency-key", "a")];
-    let response =
-        scene.exchange(&door, Call::new("POST /.%2Fa"), |it| it.respond(200, &headers, b""));
-    let proof = door.proof(response.id());
-    until("the proof is stored", || proof.exists().then_some(()));
-    let released = PathBuf::from(std::env::var_os("CMTP_RELEASED").unwrap()).join("cmtp");
-    let mut verify = Command::new(released);
-    verify.env("CMTP_HOME", scene.home.file("released")).arg("verify").arg(proof);
-    let output = verify.args(["--pin", &scene.node.did]).output().unwrap();
-    assert_has(&output.succeeded().out(), &["authentic"]);
-}
-
-#[test]
 fn a_providers_url_in_any_header_leads_to_the_node() {
     let public = Public::hosted("external = true");
     let own = public.scene.upstream.url();

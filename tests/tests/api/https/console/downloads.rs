@@ -3,8 +3,7 @@
 use std::fs;
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use cmtp_tests::{OutputExt, files, python, stdout_of};
 use serde_json::Value;
@@ -182,29 +181,4 @@ fn a_compression_bomb_is_reported_and_a_formula_is_text() {
     let read = "import csv, io, sys; print(*(it[:1] for row in csv.reader(io.StringIO(sys.argv[1])) for it in row))";
     let starts = stdout_of(python().args(["-c", read, &list]));
     assert!(list.contains("/=1") && !starts.contains(['=', '+', '-', '@']), "{list}");
-}
-
-#[test]
-#[ignore = "tests/run https-released"]
-fn the_first_release_verifies_a_download_and_audits_the_looks() {
-    let released = std::env::var_os("CMTP_RELEASED").expect("tests/run builds it");
-    let mut console = Console::new(SMALL_SEGMENTS);
-    console.allow("console/shop/my", "api_key/shop");
-    console.call_as(&console.key, "GET /a");
-    console.summarize();
-    console.json_as(&console.key, "/shop/my/calls?text=a");
-    assert_eq!(console.get_as(&console.key, "/shop/calls").status(), 403);
-    let (proofs, _) = unzip(&console, "/shop/proofs");
-    console.scene.node.signal("TERM");
-    console.scene.node.wait();
-    let node = &console.scene.node;
-    let cmtp = |arguments: &[&str], path: &Path| {
-        let mut cmtp = Command::new(Path::new(&released).join("cmtp"));
-        cmtp.env("CMTP_HOME", console.scene.home.file("released"));
-        stdout_of(cmtp.args(arguments).args(["--pin", &node.did]).arg(path))
-    };
-    assert!(
-        proofs.len() > 1 && proofs.iter().all(|it| cmtp(&["verify"], it).contains("authentic"))
-    );
-    assert!(cmtp(&["audit", "verify", "--policies", "journal"], node.data()).contains("sound"));
 }

@@ -510,19 +510,9 @@ fn a_search_scans_past_a_bad_filter_and_the_node_replaces_it() {
     until("the filters return", || (first.exists() && second.exists()).then_some(()));
 }
 
+/// Erases one call through the node, and another with `cmtpd` after a crash.
 #[test]
 fn no_copy_of_a_filter_decrypts_after_an_erasure() {
-    erase_with(&cmtp_tests::binary("cmtpd"));
-}
-
-#[test]
-#[ignore = "needs an older release: `tests/run nats-released`"]
-fn no_copy_of_a_filter_decrypts_after_an_erasure_by_a_release_without_filters() {
-    erase_with(&Path::new(&std::env::var("CMTP_RELEASED").unwrap()).join("cmtpd"));
-}
-
-/// Erases one call through the node, and another with `cmtpd` after a crash.
-fn erase_with(cmtpd: &Path) {
     // [LOK-10] [ERA-9]
     let mut console = Console::new(SMALL_SEGMENTS);
     for name in ["zoe", "yan"] {
@@ -538,12 +528,10 @@ fn erase_with(cmtpd: &Path) {
         let read_before = records(&data, range_of(&first));
         let erase = ["erase", "--user", &format!("api_key/{name}"), "--redact", "--yes"];
         let is_running = name == "zoe";
-        if is_running {
-            console.scene.node.cmtpd(&erase).succeeded();
-        } else {
+        if !is_running {
             console.scene.node.kill();
-            Command::new(cmtpd).args(erase).arg("--data").arg(&data).output().unwrap().succeeded();
         }
+        console.scene.node.cmtpd(&erase).succeeded();
         assert!(!decrypts(&console, &copy));
         // A build that the erasure has overtaken.
         fs::write(&copy, build(&read_before, None)).unwrap();

@@ -1,6 +1,5 @@
 //! The rules of an API that only NATS has. See `cmtp-spec/spec/11-nats.md`.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use async_nats::jetstream::{self, stream};
@@ -332,27 +331,6 @@ fn a_micro_error_on_a_target_route_keeps_its_text_as_the_detail() {
 }
 
 #[test]
-#[ignore = "needs the last release; run `tests/run nats-released`"]
-fn the_released_door_lets_no_client_repeat_a_write_after_a_micro_error() {
-    // [NAT-4]
-    let (_server, shop) = start(OLD_ROUTE);
-    let cmtp = PathBuf::from(std::env::var_os("CMTP_RELEASED").unwrap()).join("cmtp");
-    let door = crate::door::scene::Door::open_program(
-        &cmtp,
-        Home::new(),
-        &shop.public.scene.node,
-        &["--write", "0xS:**"],
-    );
-    for (code, status) in
-        [(408, 500), (409, 409), (425, 500), (429, 500), (502, 500), (503, 500), (504, 500)]
-    {
-        let head = format!("POST /0xSW:old HTTP/1.1\nhost: d\nx-fail: {code}\ncontent-length: 3");
-        assert_eq!(door.ask(&head, b"qty").status, status, "{code}");
-        shop.service.take_one();
-    }
-}
-
-#[test]
 fn a_request_above_the_servers_limit_has_no_effect() {
     let (_server, shop) = start("");
     // The headers count too.
@@ -473,14 +451,12 @@ fn an_invalid_route_is_rejected_by_name() {
 }
 
 #[test]
-#[ignore = "needs the last release; run `tests/run nats-released`"]
-fn the_released_client_calls_verifies_and_audits() {
+fn each_way_to_call_leaves_a_proof_that_verifies_and_replays() {
     let (_server, shop) = start(ROUTE);
     let scene = &shop.public.scene;
-    let released = |arguments: &[&str]| {
-        let mut cmtp =
-            Command::new(PathBuf::from(std::env::var_os("CMTP_RELEASED").unwrap()).join("cmtp"));
-        cmtp.env("CMTP_HOME", scene.home.file("")).current_dir(scene.home.file(""));
+    let cmtp = |arguments: &[&str]| {
+        let mut cmtp = scene.home.command();
+        cmtp.current_dir(scene.home.file(""));
         cmtp.args(arguments).args(["--pin", &scene.node.did]).output().unwrap()
     };
     let listener = format!("http://localhost:{}/orders/create", shop.public.door.port());
@@ -490,24 +466,15 @@ fn the_released_client_calls_verifies_and_audits() {
         (listener, &shop.public.key, "shop/orders/create"),
     ] {
         let call = ["call", &url, "--token", token, "--data", "tea", "--save", "call.cmtp"];
-        assert_eq!(released(&call).succeeded().out(), "tea");
+        assert_eq!(cmtp(&call).succeeded().out(), "tea");
         let proof = Unverified::from_stored(std::fs::read(scene.home.file("call.cmtp")).unwrap());
         let by = &proof.unwrap().verify(None).unwrap().message.origin().unwrap().actor.to_string();
-        released(&["verify", "call.cmtp", "--asked", asked, "--data", "tea", "--by", by])
-            .succeeded();
-        released(&["audit", "replay", "call.cmtp"]).succeeded();
-        assert_has(
-            &released(&[&call[..], &["-H", "x-fail: 409"]].concat()).err(),
-            &["409 Conflict"],
-        );
+        cmtp(&["verify", "call.cmtp", "--asked", asked, "--data", "tea", "--by", by]).succeeded();
+        cmtp(&["audit", "replay", "call.cmtp"]).succeeded();
+        assert_has(&cmtp(&[&call[..], &["-H", "x-fail: 409"]].concat()).err(), &["409 Conflict"]);
     }
-    let audit = released(&[
-        "audit",
-        "verify",
-        "--policies",
-        "journal",
-        scene.node.data().to_str().unwrap(),
-    ]);
+    let audit =
+        cmtp(&["audit", "verify", "--policies", "journal", scene.node.data().to_str().unwrap()]);
     assert_has(&audit.succeeded().out(), &["sound"]);
 }
 

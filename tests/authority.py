@@ -1,1 +1,0 @@
-../cmtp-server/examples/authority.py
