@@ -47,9 +47,9 @@ fn format_5_opens() {
 
 #[test]
 fn format_6_opens() {
-    // The archive's node has a fixed address.
+    // The archive's nodes have fixed addresses.
     let Some(_network) = Network::enter() else { return };
-    assert!(checks_passed(6) >= 48);
+    assert!(checks_passed(6) >= 55);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn cluster_format_1_opens() {
     let start = |id: &str| Node::start_in(&folder.join(id), &config, &["env", &bus]);
     // All three were killed: member 3 before the last write, and the leader, member 1, after it.
     let (members, home) = ([start("3"), start("2")], Home::new());
-    let token = members[0].grant(&home.did, &["--scope", "0xS:**"]);
+    let token = members[0].grant(&home.did, &["--read", "0xS:**"]);
     let get = ["call", &members[0].url("0xS:0x001:color"), "--token", &token, "--retry", "2m"];
     assert_eq!(stdout_of(home.command().args(get)).trim_end(), "green");
     let first = start("1");
@@ -191,7 +191,7 @@ fn mesh_format_1_opens() {
         (tempfile::tempdir().unwrap(), root().join("tests/compat/mesh-1.tar.gz"));
     stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
     let (mut node, home) = (Node::start_in(&folder.path().join("mesh-1"), "", &[]), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--read", "0xE:**"]);
     let cmtp = |node: &Node, command: &str, target: &str, more: &[&str]| {
         let output = home.cmtp([&[command, &node.url(target), "--token", &token], more].concat());
         String::from_utf8(if output.status.success() { output.stdout } else { output.stderr })
