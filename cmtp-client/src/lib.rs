@@ -156,18 +156,3 @@ pub use crate::trust::known_peers::{KnownPeers, KnownPeersError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::peer::{PeerRef, PeerRefError};
 pub use crate::url::{NodeUrl, UrlError};
-
-/// Deprecated form of [`page`] that takes no file.
-#[deprecated(note = "it is called `page`")]
-pub fn walk_html(replay: &cmtp_codec::Replay) -> String {
-    page(replay, None)
-}
-
-/// Deprecated name of [`Chunk`].
-#[deprecated(note = "it is called `Chunk`")]
-pub type Piece = Chunk;
-
-// A re-export, because variants can't be imported through a type alias.
-/// Deprecated name of [`ChunkVerdict`].
-#[deprecated(note = "it is called `ChunkVerdict`")]
-pub use crate::message::verifier::ChunkVerdict as Standing;

@@ -30,16 +30,3 @@ pub use crate::journal::repair::{repair_commit, repair_from, scan_and_repair};
 pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, is_unwritten, scan};
 pub use crate::journal::sealers::Sealers;
 pub(crate) use crate::journal::sealers::noted_list;
-
-/// The former name of [`Record`].
-#[deprecated(note = "renamed to `Record`")]
-pub type Piece = Record;
-
-/// The former name of [`RecordError`].
-#[deprecated(note = "renamed to `RecordError`")]
-pub type PieceError = RecordError;
-
-/// The former name of [`EncryptionKeys`]. This is a re-export, because a type alias cannot
-/// construct a tuple struct.
-#[doc(hidden)]
-pub use crate::journal::record::EncryptionKeys as PieceKeys;

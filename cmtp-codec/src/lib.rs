@@ -194,7 +194,3 @@ pub use crate::subject::{SubjectError, SubjectTooLong, check_subject, subject};
 pub use crate::trust::{Unverified, Verified};
 pub use crate::varint::MAX as VARINT_MAX;
 pub use crate::verify::{Judgement, Verifier};
-
-/// The former name of [`LogInclusion`].
-#[deprecated(note = "renamed to `LogInclusion`")]
-pub type Standing = LogInclusion;

@@ -3,9 +3,9 @@
 //! The transcript hashes the exact bytes of each message, not its parsed value. A sender must
 //! therefore store the bytes that it sent.
 
+mod call;
 mod login_text;
 mod messages;
-pub mod v1;
 
 use cmtp_spec::{binding, limits, tags, uses};
 
@@ -14,12 +14,13 @@ use crate::hash::{Digest, LONG, Preimage};
 use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::layer::Layer;
 
+pub use call::{Ask, Call, DeviceFlow, IrmaSession};
 pub use login_text::LoginText;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use messages::did;
 pub use messages::{
-    Answer, Ask, Call, Confirm, Consent, GrantName, Granted, Hello, Issued, Message, MessageError,
-    NotAGrant, Random, Renew, ScopeError, ScopeTexts,
+    Answer, Confirm, Consent, GrantName, Granted, Hello, Issued, Message, MessageError, NotAGrant,
+    Random, Renew, ScopeError, ScopeTexts,
 };
 
 /// The running hash th_i over the first i handshake messages.

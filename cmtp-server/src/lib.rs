@@ -130,7 +130,6 @@ pub use crate::{
         JournalCheck, JournalEntry, JournalFault, JournalFaultKind, REPAIR_ADVICE, check_journal,
         is_in_use,
     },
-    storage::log::marked_proof,
     telemetry::Spans,
     upstream::peer::{LinkStatus, PeerStatus, logs::accept_peer_log},
     witness::{Refused as WitnessRefused, Witness, WitnessError, WitnessHttp, WitnessKey},

@@ -101,7 +101,7 @@ class Cmtp(Servers):
         self.grant()
 
     def grant(self) -> None:
-        self.token = self.admin("grant", "--to", self.caller, "--scope", "0xS:**", "--write", "0xS:**").strip()
+        self.token = self.admin("grant", "--to", self.caller, "--read", "0xS:**", "--write", "0xS:**").strip()
 
     def admin(self, *arguments: str, member: int = 0) -> str:
         return run(self.cmtpd, *arguments, "--data", self.folder / str(member))

@@ -120,7 +120,7 @@ class Servers(ExitStack):
         """Returns the door's address, and h2load's option for its API key."""
         address, monitoring = free_address(), free_address()
         state = ["--for", api, "--state", str(self.folder / "doors")]
-        key = run(self.cmtpd, "door", "key", "add", "bench", *state).strip()
+        key = run(self.cmtpd, "api-key", "add", "bench", *state).strip()
         options = ["--listen", address, "--http", monitoring, "--data", str(self.folder / "node"), *state, *LIMITS]
         self.start(f"{api}-door", address, self.cmtpd, "door", "--cert", self.cert, "--key", self.key, *options)
         retry(lambda: fetch(f"http://{monitoring}/healthz"))

@@ -100,7 +100,7 @@ class Stage:
         (self.data / "policies").mkdir(0o700)
         (self.data / "policies/all.cedar").write_text("permit (principal, action, resource);")
         process = servers.start("node", address, servers.cmtpd, "serve", "--config", config)
-        key = run(servers.cmtpd, "door", "key", "add", "bench", "--data", self.data).strip()
+        key = run(servers.cmtpd, "api-key", "add", "bench", "--data", self.data).strip()
         return wait_until_ready(Listener("HTTPS listener", address, process, self.tls, key), self.setup.ready_status)
 
     def start_own_door(self) -> Listener:
@@ -113,7 +113,7 @@ class Stage:
     def start_shared_door(self) -> Listener:
         servers, address = self.servers, free_address()
         state = ["--for", API, "--state", str(self.folder / "doors")]
-        key = run(servers.cmtpd, "door", "key", "add", "bench", *state).strip()
+        key = run(servers.cmtpd, "api-key", "add", "bench", *state).strip()
         options = ["--listen", address, "--data", self.data, "--cert", servers.cert, "--key", servers.key]
         limits = ["--rate", "1000000", "--concurrency", str(self.setup.concurrency), "--daily-bytes", "1024GiB"]
         process = servers.start("shared-door", address, servers.cmtpd, "door", *state, *options, *limits)

@@ -53,7 +53,7 @@ def measure(programs: Path, seconds: int, rounds: int, folder: Path, stack: Exit
 
     def access(node: Node, target: str) -> list[str]:
         pattern = f"{target.split(':', maxsplit=1)[0]}:**"
-        token = run(cmtpd, "grant", "--to", caller, "--scope", pattern, "--write", pattern, "--data", node.data)
+        token = run(cmtpd, "grant", "--to", caller, "--read", pattern, "--write", pattern, "--data", node.data)
         return [f"cmtp://{node.did}@{node.address}/{target}", "--token", token.strip()]
 
     def bench(node: Node, target: str, options: list[str]) -> Rate:

@@ -160,4 +160,4 @@ pub fn said(answer: &Answer) -> String {
 }
 
 /// Arguments for `cmtpd grant` that allow everything on contracts, State and names.
-pub const ALL: &str = "--scope 0xA:** --write 0xA:** --write 0xA:code:** --scope 0xS:** --write 0xS:** --scope 0xR:** --write 0xR:**";
+pub const ALL: &str = "--read 0xA:** --write 0xA:** --write 0xA:code:** --read 0xS:** --write 0xS:** --read 0xR:** --write 0xR:**";

@@ -34,7 +34,7 @@ impl ApiDoor {
     /// # Panics
     /// If it does not start.
     pub fn start(node: &Node, home: &Home, api: &str, options: &[&str]) -> Self {
-        let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
         let mut command = home.command();
         command.args(["door", &format!("cmtp://{}", node.address), "--token", &token]);
         Self::spawn(command.args(["--for", api, "--write", &format!("0xS:{api}:**")]).args(options))

@@ -96,5 +96,5 @@ impl Fixture {
 }
 
 fn full_access() -> Vec<&'static str> {
-    ["0xS:**", "0xR:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]).concat()
+    ["0xS:**", "0xR:**", "0xE:**"].map(|it| ["--read", it, "--write", it]).concat()
 }

@@ -57,7 +57,7 @@ impl Shop {
         mut config: stream::Config,
     ) -> Self {
         let token =
-            node.grant(&home.did, &["--scope", "0xE:**", "--write", "0xE:**", "--scope", "0xS:**"]);
+            node.grant(&home.did, &["--read", "0xE:**", "--write", "0xE:**", "--read", "0xS:**"]);
         let shop = Self { server: peers.remove(0), peers, home, token };
         config.name = "SHOP".to_owned();
         if config.subjects.is_empty() {

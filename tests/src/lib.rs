@@ -371,7 +371,7 @@ impl Node {
         serde_json::from_str(&text).expect("the reader writes JSON")
     }
 
-    /// Grants a token to `to`, for example `grant(did, &["--scope", "0xS:**"])`.
+    /// Grants a token to `to`, for example `grant(did, &["--read", "0xS:**"])`.
     ///
     /// # Panics
     /// If `cmtpd grant` fails.
@@ -459,7 +459,7 @@ impl Home {
         node: &Node,
         arguments: impl IntoIterator<Item = S>,
     ) -> Running {
-        let token = node.grant(&self.did, &["--scope", "0xS:echo"]);
+        let token = node.grant(&self.did, &["--read", "0xS:echo"]);
         let mut command = self.command();
         command.args(["bench", &node.url("0xS:echo"), "--token", &token, "--pin", &node.did]);
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());

@@ -1,6 +1,7 @@
 //! Callers that write, lose their node, and retry with the same bytes.
 
 use std::collections::{HashMap, VecDeque};
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::net::SocketAddr;
@@ -13,14 +14,17 @@ use std::time::{Duration, Instant};
 use cmtp_client::audit::{Journal, Next, RecordKeys};
 use cmtp_client::{
     Answer, CallError, Channel, Client, ClientConfig, Connection, Identity, PreparedRequest,
-    Request, Trust,
+    Request, Trust, hold_records,
 };
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Fqmn, PublicKey};
-use serde_json::Value;
+use cmtp_journal::{Item, KeySource, Reader, files};
+use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::{Node, OutputExt};
+use crate::{Home, Node, OutputExt};
 
 /// A caller's identity and node.
 #[derive(Debug)]
@@ -55,7 +59,7 @@ impl Caller {
     /// # Panics
     /// If the caller can't be created.
     pub fn new(node: &Node) -> Self {
-        Self::allowed(node, &["--scope", "0xS:**", "--write", "0xS:**"])
+        Self::allowed(node, &["--read", "0xS:**", "--write", "0xS:**"])
     }
 
     /// Returns the caller's identity.
@@ -361,14 +365,64 @@ pub fn check(node: &Node, received: &[Receipt], round: usize) -> Vec<Value> {
     entries
 }
 
-/// Returns the entries from `cmtpd journal list --json`.
+/// Returns the entries of a node's journal as JSON.
 ///
 /// # Panics
-/// If it fails.
+/// If the journal is damaged.
 pub fn entries(node: &Node) -> Vec<Value> {
-    let output = node.cmtpd(&["journal", "list", "--json"]);
-    let text = output.succeeded().out();
-    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    let folder = node.data().join("journal");
+    let _held = hold_records(&folder);
+    let owner = files::node_of(&folder).expect("a readable journal").expect("a journal");
+    let mut reader = Reader::new(&folder, owner, KeySource::Segment);
+    let mut entries = Vec::new();
+    while let Some(item) = reader.next_item().expect("a readable journal") {
+        let Item::Commit(commit) = item else { panic!("the journal is damaged: {item:?}") };
+        entries
+            .extend((commit.first..).zip(&commit.pieces).map(|(index, it)| entry_json(index, it)));
+    }
+    entries
+}
+
+fn entry_json(index: u64, Record { entry, begin, hidden, .. }: &Record) -> Value {
+    let unexecuted = EntryFlags::NO_EFFECT.0 | EntryFlags::OUTCOME_UNKNOWN.0;
+    // A peer's final rejection is an outcome without either flag.
+    let is_rejected = entry.opcode == Opcode::PW && entry.status >= Status::BAD_REQUEST;
+    let is_executed_write =
+        entry.entry_type == EntryType::OUTCOME && entry.flags.0 & unexecuted == 0 && !is_rejected;
+    let erased = match (hidden.keys.has_content(), hidden.keys.has_cores()) {
+        (true, true) => None,
+        (false, true) => Some("redacted"),
+        (_, false) => Some("forgotten"),
+    };
+    json!({
+        "index": index, "begin": begin, "type": entry.entry_type.name(), "flags": entry.flags.0,
+        "status": entry.status.0, "opcode": entry.opcode.name().unwrap_or("-"),
+        "layers": entry.layers, "message_id": HEXLOWER.encode(&entry.message_id),
+        "time": entry.time, "seal": HEXLOWER.encode(&entry.seal.0),
+        "executed_write": is_executed_write, "erased": erased,
+    })
+}
+
+/// Returns the proof that `cmtp audit show --save` makes of an entry in the data directory `data`.
+///
+/// # Panics
+/// If there is no temporary directory.
+pub fn saved_proof(data: &Path, index: impl Display) -> Option<Vec<u8>> {
+    let home = Home::empty();
+    let file = home.file("proof.cmtp");
+    let mut show = home.command();
+    show.args(["audit", "show"]).arg(data).arg(index.to_string()).arg("--save").arg(&file);
+    eprint!("{}", show.output().expect("cmtp starts").err());
+    std::fs::read(file).ok()
+}
+
+/// Returns the decrypted bytes of each record of a message, without the erased parts.
+pub fn decrypted_messages(node: &Node) -> Vec<Vec<u8>> {
+    let decrypt = |Record { entry, hidden, .. }: Record| {
+        let parts = [hidden.cores(&entry.seal), hidden.content(&entry.seal)];
+        parts.map(Option::unwrap_or_default).concat()
+    };
+    pieces(node).into_iter().filter(|it| it.entry.is_of_message()).map(decrypt).collect()
 }
 
 /// Reads the records of a node's journal. It ends early if the node is starting another log.

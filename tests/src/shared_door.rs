@@ -56,15 +56,20 @@ impl DoorState {
 
     /// Returns `cmtpd door` with these arguments, for this door.
     pub fn command(&self, arguments: &[&str]) -> Command {
+        self.cmtpd(&[&["door"], arguments].concat())
+    }
+
+    /// Returns `cmtpd` with these arguments, for this door.
+    pub fn cmtpd(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary("cmtpd"));
-        command.arg("door").args(arguments).args(["--for", &self.api, "--state"]);
+        command.args(arguments).args(["--for", &self.api, "--state"]);
         command.arg(self.directory.path());
         command
     }
 
     /// Creates an API key, and returns it.
     pub fn add_key(&self, name: &str, options: &[&str]) -> String {
-        stdout_of(self.command(&["key", "add", name]).args(options)).trim().to_owned()
+        stdout_of(self.cmtpd(&["api-key", "add", name]).args(options)).trim().to_owned()
     }
 
     /// Returns whether the tests run against the node's own listener.

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use cmtp_codec::log::{NoteKind, VerifierKey};
-use cmtp_codec::{Digest, Entry};
+use cmtp_codec::{Digest, Entry, Unverified};
 use cmtp_spec::{EntryType, Opcode, Status};
 use cmtp_tests::archive::{Archive, Maker, Plan};
+use cmtp_tests::load::saved_proof;
 use cmtp_tests::{Home, Node, OutputExt, reserve_port};
 use serde_json::Value;
 
@@ -44,7 +45,7 @@ fn first(view: &Value) -> (Option<u64>, String) {
 
 /// Makes calls until the log contains their responses. Returns the saved files.
 fn calls(node: &Node, home: &Home, count: usize) -> Vec<PathBuf> {
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let call = |number: usize| {
         let path = home.file(&format!("{number}.cmtp"));
         let (url, data) = (node.url("0xS:echo"), format!("hello {number}"));
@@ -156,7 +157,8 @@ fn served_log_is_enough_to_audit() {
     let key = cmtp_codec::SigningKey::from_seed(&[9; 32]).expect("a seed").public();
     let witness = VerifierKey::new("w", NoteKind::Cosignature, key).expect("a good name");
     fs::write(&policy, format!("witness w {witness}\nquorum w\n")).expect("written");
-    let (exit, view) = verify(&home, &[&url, "--key-list", arg(&list), "--policy", arg(&policy)]);
+    let (exit, view) =
+        verify(&home, &[&url, "--key-list", arg(&list), "--witnesses", arg(&policy)]);
     assert_eq!((exit, first(&view)), (Some(4), (None, "checkpoint".to_owned())), "{view:#}");
     drop(node);
     let output = home.cmtp(["audit", "verify", &url, "--key-list", arg(&list)]);
@@ -175,29 +177,32 @@ fn search_filters_entries() {
         output.out()
     };
     let data = arg(node.data()).to_owned();
-    assert_eq!(run(&["tail", &data, "-n", "3"]).lines().count(), 3);
-    assert!(run(&["tail", &data]).contains("0xS:echo"));
-    assert_eq!(run(&["grep", &data, "--type", "opened"]).lines().count(), 1);
-    assert_eq!(run(&["grep", &data, "--text", "hello 3"]).lines().count(), 1);
-    assert_eq!(run(&["grep", &data, "--opcode", "0xSW"]), "");
-    assert_eq!(run(&["grep", &data, "--status", "200-299", "--target", "echo"]).lines().count(), 5);
-    assert_eq!(run(&["grep", &data, "--until", "2020-01-01T00:00:00Z"]), "");
+    assert_eq!(run(&["entries", &data, "-n", "3"]).lines().count(), 3);
+    assert!(run(&["entries", &data]).contains("0xS:echo"));
+    assert_eq!(run(&["entries", &data, "--type", "opened"]).lines().count(), 1);
+    assert_eq!(run(&["entries", &data, "--text", "hello 3"]).lines().count(), 1);
+    assert_eq!(run(&["entries", &data, "--opcode", "0xSW"]), "");
+    assert_eq!(
+        run(&["entries", &data, "--status", "200-299", "--target", "echo"]).lines().count(),
+        5
+    );
+    assert_eq!(run(&["entries", &data, "--until", "2020-01-01T00:00:00Z"]), "");
     let caller = home.did.clone();
-    let by = |caller: &str| run(&["grep", &data, "--caller", caller, "--type", "exchange"]);
+    let by = |caller: &str| run(&["entries", &data, "--caller", caller, "--type", "exchange"]);
     assert_eq!(by(&caller).lines().count(), 5);
     let shown = by(&caller).split_whitespace().nth(4).expect("a caller").to_owned();
     assert!(shown.len() == 12 && by(&shown) == by(&caller), "{shown}");
     assert_eq!(by("did:key:z6MkNobody"), "");
-    assert!(run(&["tail", &data]).lines().all(|line| line.len() <= 80));
+    assert!(run(&["entries", &data]).lines().all(|line| line.len() <= 80));
     let rows =
-        run(&["grep", &data, "--since", "2020-01-01T00:00:00Z", "--opcode", "0xS", "--json"]);
+        run(&["entries", &data, "--since", "2020-01-01T00:00:00Z", "--opcode", "0xS", "--json"]);
     let row: Value = serde_json::from_str(rows.lines().next().expect("a row")).expect("JSON");
     assert_eq!((&row["type"], &row["target"]), (&"exchange".into(), &"0xS:echo".into()));
     assert_eq!(row["caller"], caller);
     // Finding no match differs from reading nothing.
     let archive = arg(&home.file("archive")).to_owned();
     run(&["export", &data, &archive]);
-    let output = home.cmtp(["audit", "grep", &archive, "--caller", &caller]);
+    let output = home.cmtp(["audit", "entries", &archive, "--caller", &caller]);
     assert_eq!(code(&output), Some(2));
     assert!(output.err().contains("--keys FILE"), "{}", output.err());
 }
@@ -422,6 +427,16 @@ fn erasures_must_match_erasure_entries() {
     assert_eq!(found(other, |it| erase(it, 3, false)), [(Some(4), None, "other-erased")]);
 }
 
+/// Saves the call at `index` as its caller got it, without an inclusion proof.
+fn receipt(archive: &Archive, index: u64) -> PathBuf {
+    let saved = Unverified::from_stored(saved_proof(&archive.folder, index).unwrap()).unwrap();
+    let mut message = saved.verify(None).unwrap().message.clone();
+    message.seal.proof = None;
+    let path = archive.folder.join(format!("{index}.cmtp"));
+    fs::write(&path, message.to_stored()).unwrap();
+    path
+}
+
 #[test]
 fn receipts_prove_omissions_and_split_views() {
     // [AUD-10] [AUD-11]
@@ -432,23 +447,12 @@ fn receipts_prove_omissions_and_split_views() {
         maker.commit();
         maker.time += later;
         (0..more).for_each(|_| maker.read(Status::OK));
-        let archive = maker.finish();
-        let seed = format!("cmtp-node-key-v0 {}\n", "01".repeat(32));
-        fs::write(archive.folder.join("node.key"), seed).expect("written");
-        archive
-    };
-    let export = |archive: &Archive, index: u64| {
-        let node = Node::stopped(&archive.folder);
-        let output = node.cmtpd(&["journal", "export", &index.to_string()]);
-        output.succeeded();
-        let path = archive.folder.join(format!("{index}.cmtp"));
-        fs::write(&path, output.stdout).expect("written");
-        path
+        maker.finish()
     };
     let (one, two) = (make("one", Status::OK, (8, 0)), make("two", Status::NOT_FOUND, (0, 0)));
     let three = make("three", Status::NOT_FOUND, (1, 600_000_000));
     let node = one.node.to_string();
-    let (mine, other, late) = (export(&one, 3), export(&two, 3), export(&one, 8));
+    let (mine, other, late) = (receipt(&one, 3), receipt(&two, 3), receipt(&one, 8));
     let run = |data: &Archive, receipts: &[&PathBuf]| {
         let receipts = receipts.iter().flat_map(|path| ["--receipt", arg(path)]);
         let arguments = [arg(&data.folder), "--pin", &node];

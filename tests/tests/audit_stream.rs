@@ -99,7 +99,7 @@ async fn read(stream: Stream, log_origin: String, so_far: watch::Sender<Vec<[u8;
     }
 }
 
-/// Formats entries as `cmtpd journal list --json` does, starting at index `first`.
+/// Formats entries as [`load::entries`] does, starting at index `first`.
 fn listed(first: usize, entries: &[[u8; 68]]) -> Vec<Value> {
     let listed = |(index, bytes): (usize, &[u8; 68])| {
         let entry = Entry::from_bytes(bytes).unwrap();
@@ -363,7 +363,7 @@ async fn entries_over_cmtp_match_the_journal_without_a_feedback_loop() {
     for number in 0..700 {
         last = write(&writer, &writing, &number.to_string()).await;
     }
-    let caller = Caller::allowed(&node, &["--scope", "0xE:audit"]);
+    let caller = Caller::allowed(&node, &["--read", "0xE:audit"]);
     let connection = caller.connect().await;
     let mut from_0 = Lines::open(&connection, "0xE:audit:[0]").await;
     from_0.until(last).await;
@@ -396,7 +396,7 @@ async fn entries_over_cmtp_match_the_journal_without_a_feedback_loop() {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_over_cmtp_need_scope_and_an_existing_index() {
     let node = Node::start("");
-    let allowed = Caller::allowed(&node, &["--scope", "0xE:audit"]);
+    let allowed = Caller::allowed(&node, &["--read", "0xE:audit"]);
     let connection = allowed.connect().await;
     let status = async |connection: &Connection, target: &str| {
         connection.call(Request::new(Fqmn::parse(target).unwrap())).await.unwrap().status()

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 /// Grants access to all of State and its change feeds.
-const ALL: &[&str] = &["--scope", "0xS:**", "--scope", "0xE:**", "--write", "0xS:**"];
+const ALL: &[&str] = &["--read", "0xS:**", "--read", "0xE:**", "--write", "0xS:**"];
 
 fn request(target: &str, body: impl ToString) -> Request {
     let verb = Field::new("verb", "batch").unwrap();
@@ -123,7 +123,7 @@ async fn each_key_is_authorized_as_its_own_target() {
     let all = Caller::new(&node).connect().await;
     let (address, mine) = (["--write", "0xS:0x001"], ["--write", "0xS:0x001:mine"]);
     let below = ["--write", "0xS:0x001:**"];
-    let read = ["--scope", "0xS:**"];
+    let read = ["--read", "0xS:**"];
     // Write scope, keys, expected status, and text expected in the reason.
     for (scope, keys, status, names) in [
         ([address, mine].concat(), ["mine", "mine2"], Status::FORBIDDEN, "0xSW:0x001:mine2"),
@@ -309,7 +309,7 @@ async fn an_erased_batch_is_gone_from_each_key_and_is_one_event_in_the_feed() {
     // [ERA-6] [EVT-3] [STT-8]
     let mut node = Node::start("");
     let all = Caller::new(&node).connect().await;
-    let scope = ["0xS:0x001", "0xS:0x001:*", "0xE:**"].map(|it| ["--scope", it]).concat();
+    let scope = ["0xS:0x001", "0xS:0x001:*", "0xE:**"].map(|it| ["--read", it]).concat();
     let follower = Caller::allowed(&node, &scope).connect().await;
     let follow = Request::new(Fqmn::parse("0xE:0xS:0x001").unwrap());
     let follow = follow.field(Field::new("from", "0").unwrap());

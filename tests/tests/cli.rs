@@ -43,7 +43,7 @@ impl User {
     fn on(node: Node) -> Self {
         let home = Home::new();
         let patterns = ["0xS:**", "0xE:**", "0xR:**", "0xA:**", "0xA:code:**"];
-        let scope = patterns.map(|pattern| ["--scope", pattern, "--write", pattern]);
+        let scope = patterns.map(|pattern| ["--read", pattern, "--write", pattern]);
         let token = node.grant(&home.did, scope.as_flattened());
         Self { node, home, token }
     }
@@ -84,7 +84,6 @@ fn error(output: &Output, code: i32) -> String {
 fn every_command_has_json_or_a_reason() {
     let mut without = Vec::new();
     for Help { path, text } in all_help("cmtp") {
-        assert!(!text.contains("--at-once"), "{path:?} shows a hidden alias");
         let has_json = text.lines().any(|line| line.trim() == "--json");
         if !has_json && commands(&text).is_empty() {
             without.push(path.join(" "));
@@ -246,9 +245,9 @@ fn writes_print_json() {
     assert_eq!(user.json("batch 0x001 lines")[1], json!({ "target": "0xS:0x001:c", "version": 1 }));
 
     assert_eq!(user.json("pub orders x --concurrency 2"), json!({ "sequence": 1 }));
-    assert_eq!(user.json("pub orders y --at-once 2"), json!({ "sequence": 2 }));
+    assert_eq!(user.json("pub orders y --concurrency 2"), json!({ "sequence": 2 }));
     assert_eq!(user.json("group seek orders billing 1")["created"], true);
-    assert_eq!(user.json("sub orders --group billing --count 1 --at-once 1")["data"], "x");
+    assert_eq!(user.json("sub orders --group billing --count 1 --concurrency 1")["data"], "x");
     assert_eq!(user.json("group retry orders billing 1")["not_dead"], json!([1]));
     assert_eq!(user.json("group drop orders billing 2")["events"], json!([2]));
     assert_eq!(user.json("group remove orders billing")["removed"], true);

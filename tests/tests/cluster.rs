@@ -37,7 +37,7 @@ impl User {
     fn new(node: &Node) -> Self {
         let home = Home::new();
         let scopes =
-            ["--scope", "0xS:**", "--scope", "0xE:**", "--scope", "0xI:**", "--scope", "0xC:**"];
+            ["--read", "0xS:**", "--read", "0xE:**", "--read", "0xI:**", "--read", "0xC:**"];
         let writes = ["--write", "0xS:**", "--write", "0xE:**"];
         let token = node.grant(&home.did, &[&scopes[..], &writes].concat());
         Self { home, token }

@@ -89,7 +89,7 @@ fn audit(home: &Home, line: &str) -> (Option<i32>, String) {
 fn the_auditor_reproduces_the_decisions_of_an_honest_node() {
     // [AUD-14]
     let (node, home, other) = (Node::start(""), Home::new(), Home::new());
-    let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--scope", it, "--write", it]).concat();
+    let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--read", it, "--write", it]).concat();
     let token = node.grant(&home.did, &all);
     std::fs::write(home.file("batch"), "put a x --if-absent\nput b y --ttl 600\n").unwrap();
     let batch = format!("batch ~0x001 {}", home.file("batch").display());

@@ -22,7 +22,7 @@ const BODY: &str = "hi, auditor";
 impl Scene {
     fn new() -> Self {
         let (node, home) = (Node::start(""), Home::new());
-        let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**"]);
         let saved = home.file("saved.cmtp");
         let (url, file) = (node.url("0xS:echo"), saved.to_str().unwrap().to_owned());
         let mut arguments: Vec<String> =

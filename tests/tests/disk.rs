@@ -183,10 +183,9 @@ async fn a_full_disk_loses_no_response_in_async_mode() {
     drop(ballast);
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
-    let listed = node.cmtpd(&["journal", "list", "--json"]).stdout;
-    let listed = String::from_utf8(listed).unwrap();
-    let is_echo = |line: &&str| line.contains("\"exchange\"") && line.contains("\"status\":200");
-    assert_eq!(listed.lines().filter(is_echo).count(), answered);
+    let entries = cmtp_tests::load::entries(&node);
+    let echoes = entries.iter().filter(|it| it["type"] == "exchange" && it["status"] == 200);
+    assert_eq!(echoes.count(), answered);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ async fn load_continues_across_restarts() {
     let stops: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap()).min(20);
     let mut node = Node::start("[journal]\nsegment-bytes = 4194304\n");
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let mut receipts = Receipts::new(home.file("receipts.jsonl"));
     let mut bench = Command::new(binary("cmtp"));
     bench

@@ -60,7 +60,7 @@ impl Scene {
                 (Some(state.add_key("ada", &[])), state.start_process(&node, &["--anonymous"]))
             }
             Listener::Https => {
-                let added = node.cmtpd(&["door", "key", "add", "ada", "--for", "app"]);
+                let added = node.cmtpd(&["api-key", "add", "ada", "--for", "app"]);
                 let key = added.succeeded().out().trim().to_owned();
                 fs::create_dir(home.file("saved")).unwrap();
                 (Some(key), ApiDoor::in_node(&node, port, home.file("saved")))

@@ -19,7 +19,7 @@ const BODY: &str = "hi, auditor";
 
 /// Starts a node with a user who may only read.
 fn start() -> Fixture {
-    Fixture::with_grant(CONFIG, &["--scope", "0xS:**", "--scope", "0xR:**"])
+    Fixture::with_grant(CONFIG, &["--read", "0xS:**", "--read", "0xR:**"])
 }
 
 /// Returns a saved echo response.
@@ -219,7 +219,7 @@ fn a_peer_written_from_the_specification_alone() {
     let (host, port) = fixture.node.address.split_once(':').unwrap();
     let seed = "2a".repeat(32);
     let did = SigningKey::from_seed(&[42; 32]).unwrap().public().to_string();
-    let token = fixture.node.grant(&did, &["--scope", "0xS:**"]);
+    let token = fixture.node.grant(&did, &["--read", "0xS:**"]);
     let saved = fixture.home.file("peer.cmtp");
     let saved = saved.to_str().unwrap();
     let call = |arguments: &[&str]| {

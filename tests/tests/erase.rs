@@ -14,7 +14,7 @@ use cmtp_client::{Answer, Connection, PreparedRequest, Request};
 use cmtp_codec::journal::{EncryptionKeys, scan};
 use cmtp_codec::{Field, Fqmn, Layer, PublicKey, SigningKey};
 use cmtp_spec::{FieldIndex, JournalMode, Status};
-use cmtp_tests::load::{Caller, entries};
+use cmtp_tests::load::{Caller, decrypted_messages, entries, saved_proof};
 use cmtp_tests::wire::{Forge, Wire, salt, signed};
 use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, root, round_trip};
 use futures::StreamExt;
@@ -53,8 +53,7 @@ fn refused(node: &Node, message: &str) -> String {
 /// Exports the remains of the message with this seal as an unencrypted file.
 fn export(node: &Node, seal: &str) -> Option<Vec<u8>> {
     let entry = entries(node).into_iter().find(|entry| entry["seal"] == seal)?;
-    let output = node.cmtpd(&["journal", "export", &entry["index"].to_string()]);
-    output.status.success().then_some(output.stdout)
+    saved_proof(node.data(), &entry["index"])
 }
 
 fn has(bytes: &[u8], wanted: &[u8]) -> bool {
@@ -484,7 +483,7 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
     let mut node = Node::start(CONFIG);
     let (ada, bob) = (Home::new(), Home::new());
     let run = |node: &Node, who: &Home, command: &str, target: &str, more: &[&str]| {
-        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--scope", it, "--write", it]).concat();
+        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--read", it, "--write", it]).concat();
         let token = node.grant(&who.did, &all);
         let url = node.url(target);
         let command = command.split(' ').chain([url.as_str()]).chain(more.iter().copied());
@@ -505,15 +504,10 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
     says(&node, &bob, "pub", "visits", &["goodbye"]);
 
     let still = |node: &Node, word: &[u8]| {
-        let messages = entries(node).into_iter().map(|entry| {
-            let index = entry["index"].to_string();
-            (node.cmtpd(&["journal", "export", &index]).stdout, index)
-        });
-        let told = messages.filter(|(message, _)| has(message, word));
-        told.map(|(_, index)| index).collect::<Vec<_>>()
+        decrypted_messages(node).iter().filter(|record| has(record, word)).count()
     };
     let did: PublicKey = ada.did.parse().unwrap();
-    assert!(still(&node, &did.0).len() >= 3 && still(&node, b"0x001:color").len() >= 3);
+    assert!(still(&node, &did.0) >= 3 && still(&node, b"0x001:color") >= 3);
     for (subject, is_running) in [("0xS:0x001:color", true), (ada.did.as_str(), false)] {
         if !is_running {
             node.signal("TERM");
@@ -526,7 +520,7 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
     }
     node.restart();
     for word in [&did.0[..], did.multibase().as_bytes(), b"0x001:color\""] {
-        assert_eq!(still(&node, word), Vec::<String>::new());
+        assert_eq!(still(&node, word), 0);
     }
     assert!(run(&node, &bob, "get", "0x001:color", &[]).err().contains("410"));
     // Keys with similar names and messages from other users stay.
@@ -556,7 +550,7 @@ async fn a_name_whose_release_is_erased_stays_free_and_no_file_has_its_owner() {
     // [NAM-5]
     let (mut node, ada, bob) = (Node::start(CONFIG), Home::new(), Home::new());
     let name = |node: &Node, who: &Home, verb: &str, more: &[&str]| {
-        let token = node.grant(&who.did, &["--scope", "0xR:**", "--write", "0xR:**"]);
+        let token = node.grant(&who.did, &["--read", "0xR:**", "--write", "0xR:**"]);
         who.cmtp([&["name", verb, &node.url("shop.mcom"), "--token", &token], more].concat())
     };
     for (who, verb, more) in [

@@ -68,10 +68,10 @@ fn missing_credentials() {
         expired.claims[claim] = json!(time);
     }
     let expired = expired.token();
-    let elsewhere = Node::start("").grant(&home.did, &["--scope", "0xS:**"]);
-    let theirs = node.grant(&other.did, &["--scope", "0xS:**"]);
-    let narrow = node.grant(&home.did, &["--scope", "0xS:time"]);
-    let wide = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xR:**"]);
+    let elsewhere = Node::start("").grant(&home.did, &["--read", "0xS:**"]);
+    let theirs = node.grant(&other.did, &["--read", "0xS:**"]);
+    let narrow = node.grant(&home.did, &["--read", "0xS:time"]);
+    let wide = node.grant(&home.did, &["--read", "0xS:**", "--read", "0xR:**"]);
     let write = node.url("0xSW:0x001:color");
     let read = format!("the operator runs: cmtpd grant --to {} --read '0xS:echo'", home.did);
     let wider = format!("cmtpd grant --to {} --write '0xSW:0x001:color'", home.did);
@@ -444,10 +444,10 @@ fn grant_errors() {
     let grant = |more: &[&'static str]| [&["grant", "--to", &did], more].concat();
     let rows: Vec<Row<'_>> = vec![
         ("nothing granted", grant(&[]), 2, vec!["--read <PATTERN>"]),
-        ("nobody", vec!["grant", "--to", "me", "--scope", "0xS:**"], 2, vec!["--to", "did:key:z"]),
+        ("nobody", vec!["grant", "--to", "me", "--read", "0xS:**"], 2, vec!["--to", "did:key:z"]),
         (
             "no pattern",
-            grant(&["--scope", "echo"]),
+            grant(&["--read", "echo"]),
             1,
             vec!["invalid pattern in --read echo", "examples: 'orders/v1/**'"],
         ),
@@ -457,12 +457,12 @@ fn grant_errors() {
             1,
             vec!["invalid pattern in --write 0xS:a**", "'orders/v1/**'"],
         ),
-        ("too long", grant(&["--scope", "0xS:**", "--ttl", "16m"]), 2, vec!["--ttl", "1s to 15m"]),
-        ("no time", grant(&["--scope", "0xS:**", "--ttl", "0"]), 2, vec!["--ttl", "1s to 15m"]),
-        ("an hour", grant(&["--scope", "0xS:**", "--ttl", "1h"]), 2, vec!["1h", "15m"]),
+        ("too long", grant(&["--read", "0xS:**", "--ttl", "16m"]), 2, vec!["--ttl", "1s to 15m"]),
+        ("no time", grant(&["--read", "0xS:**", "--ttl", "0"]), 2, vec!["--ttl", "1s to 15m"]),
+        ("an hour", grant(&["--read", "0xS:**", "--ttl", "1h"]), 2, vec!["1h", "15m"]),
         (
             "no name of a session",
-            vec!["hangup", "my-session"],
+            vec!["revoke", "my-session"],
             2,
             vec!["my-session", "`cmtpd sessions`", "did:key:z6Mk…"],
         ),
@@ -488,7 +488,7 @@ fn grant_errors() {
     ];
     check(rows, |arguments| cmtpd(arguments, data.path()));
     // From here on there is nothing to report.
-    let output = cmtpd(&grant(&["--scope", "0xS:**"]), data.path());
+    let output = cmtpd(&grant(&["--read", "0xS:**"]), data.path());
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
@@ -661,12 +661,6 @@ fn node_startup_errors() {
             vec!["there is no journal in", &missing, "--data or --config"],
         ),
         (
-            "no such entry",
-            vec!["journal", "export", "99", "--data", used],
-            1,
-            vec!["entry 99", "cmtpd journal list"],
-        ),
-        (
             "a demonstration without its bus",
             vec!["demo", "--nats", "nats://127.0.0.1:1"],
             1,
@@ -733,7 +727,7 @@ fn invalid_policies() {
 
     let home = Home::new();
     let node = Node::start("");
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     fs::write(node.data().join("policies/default.cedar"), "").unwrap();
     let url = node.url("0xS:echo");
     let here = format!("cmtp://{}", node.address);
@@ -784,9 +778,9 @@ fn audit_of_missing_input() {
         ("nobody serves", vec!["audit", "verify", &nobody], 3, vec![&nobody, "refused"]),
         ("no key", vec!["audit", "verify", empty, "--vkey", vkey], 2, vec![vkey, "NAME"]),
         ("no identity", vec!["audit", "verify", empty, "--report", "r"], 2, vec!["cmtp id new"]),
-        ("no opcode", vec!["audit", "grep", empty, "--opcode", "x"], 2, vec!["x", "0xSW"]),
-        ("no type", vec!["audit", "tail", empty, "--type", "x"], 2, vec!["x", "outcome"]),
-        ("no range", vec!["audit", "tail", empty, "--status", "x"], 2, vec!["x", "400-599"]),
+        ("no opcode", vec!["audit", "entries", empty, "--opcode", "x"], 2, vec!["x", "0xSW"]),
+        ("no type", vec!["audit", "entries", empty, "--type", "x"], 2, vec!["x", "outcome"]),
+        ("no range", vec!["audit", "entries", empty, "--status", "x"], 2, vec!["x", "400-599"]),
         (
             "no policies",
             vec!["audit", "verify", empty, "--policies", "nowhere"],

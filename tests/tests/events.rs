@@ -14,7 +14,7 @@ use cmtp_tests::{Node, OutputExt, until};
 use tokio::time::timeout;
 
 const ALL: [&str; 8] =
-    ["--scope", "0xE:**", "--scope", "0xS:**", "--write", "0xE:**", "--write", "0xS:**"];
+    ["--read", "0xE:**", "--read", "0xS:**", "--write", "0xE:**", "--write", "0xS:**"];
 
 async fn write(channel: &Channel, target: &str, body: impl Into<Vec<u8>>) {
     let request = Request::new(Fqmn::parse(target).unwrap()).body(body.into());

@@ -63,7 +63,7 @@ fn a_message_made_by_hand_is_verified_by_the_codec_alone() {
 fn the_clients_examples_run() {
     let node = Node::start("");
     let home = Home::new();
-    let scope = ["--scope", "0xS:**", "--write", "0xS:**"];
+    let scope = ["--read", "0xS:**", "--write", "0xS:**"];
     let token = node.grant(&home.did, &scope);
     let at = |command: &mut Command| {
         run(command.env("CMTP_HOME", home.file("")).env("CMTP_TOKEN", &token))
@@ -118,7 +118,7 @@ fn nats_services_respond_through_a_node() {
         "#,
         server.url, service.did
     ));
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let mut layered = example("layered_service");
     layered.args([&node.did, &server.url]).env("CMTP_HOME", service.file(""));
     let mut layered = serve(&mut layered);

@@ -18,13 +18,9 @@ const REJECTED: &[(&str, &str, &str)] = &[
     ("member add", "corp/ada", "--lift"),
     ("member invite", "ada", "every node"),
     ("revoke", DID, "cmtpd fleet block USER"),
-    ("hangup", DID, "cmtpd fleet block USER"),
     ("api-key add", "ada", "--file"),
     ("api-key set", "ada --group gold", "--file"),
     ("api-key remove", "ada", "--file"),
-    ("door key add", "ada", "--file"),
-    ("door key set", "ada --group gold", "--file"),
-    ("door key remove", "ada", "--file"),
     ("policy allow", "orders --user anonymous --remove", "same policy files"),
     ("peer add", "bank did:key:z6MkiTBz1ymuepAQ4HEHYSF1H8quG5GLVVQR3djdX3mDooWp", "every node"),
     ("peer set", "bank", "every node"),
@@ -101,8 +97,7 @@ fn commands() -> BTreeSet<String> {
 fn every_command_is_classified_for_a_fleet() {
     let clear = CLEAR.iter().flat_map(|(_, commands)| commands.split(", "));
     let classified = REJECTED.iter().map(|it| it.0).chain(NOTED.iter().map(|it| it.0)).chain(clear);
-    let mut classified = BTreeSet::from_iter(classified.map(|it| it.replace(' ', "-")));
-    classified.retain(|it| it != "hangup" && !it.starts_with("door-key"));
+    let classified = BTreeSet::from_iter(classified.map(|it| it.replace(' ', "-")));
     assert_eq!(commands(), classified);
 }
 

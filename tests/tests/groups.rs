@@ -29,7 +29,7 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let (node, home) = (Node::start(""), Home::new());
-        let token = node.grant(&home.did, &["--scope", "0xE:**", "--write", "0xE:**"]);
+        let token = node.grant(&home.did, &["--read", "0xE:**", "--write", "0xE:**"]);
         Self { node, home, token }
     }
 
@@ -94,7 +94,7 @@ fn a_command_processes_the_events_of_a_group() {
     assert_eq!(scene.groups()["billing"], (0, 0));
     // A member that claims more events than `--count` releases the rest.
     scene.says("group seek", &["billing", "1"]);
-    let some = ["--group", "billing", "--at-once", "4", "--count", "2"];
+    let some = ["--group", "billing", "--concurrency", "4", "--count", "2"];
     assert_eq!(scene.says("sub", &some), "tea\nglass");
     assert_eq!(scene.says("sub", &some), "rice\npoison");
     // Seeking by time works too.
@@ -124,7 +124,7 @@ fn joining_a_group_needs_write_access_to_it() {
         let command = ["sub", &url, "--group", "billing", "--count", "1", "--token", &token];
         scene.home.cmtp([&command[..], more].concat())
     };
-    let read = ["--scope", "0xE:orders"];
+    let read = ["--read", "0xE:orders"];
     for write in ["0xE:orders", "0xE:orders:stock", "0xE:billing"] {
         let output = join(&[&read[..], &["--write", write]].concat(), &[]);
         assert_eq!(output.status.code(), Some(1), "{write}");
@@ -214,7 +214,7 @@ async fn each_group_gets_each_event_despite_member_and_node_crashes() {
     let rounds: u64 = size_from("CMTP_ROUNDS", 1, 2);
     let count: u64 = size_from("CMTP_EVENTS", 300, 1_000);
     let mut node = Node::start("");
-    let caller = Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let caller = Caller::allowed(&node, &["--read", "0xE:**", "--write", "0xE:**"]);
     let mut shop = Shop::new(&node).await;
     let mut exported = shop.messages("shop.orders").await;
     let _outlet = Running::start(&mut shop.command("export", &node.url("orders"), "shop.orders"));

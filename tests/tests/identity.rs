@@ -61,7 +61,7 @@ fn a_lost_device_costs_nothing_but_names() {
 fn a_persona_is_chosen_for_each_call() {
     let (node, home) = (Node::start(""), Home::new());
     let work = run(&home, &["id", "persona", "add", "work"]);
-    let token = node.grant(work.trim(), &["--scope", "0xS:**"]);
+    let token = node.grant(work.trim(), &["--read", "0xS:**"]);
     let url = node.url("0xS:echo");
     let call = ["call", &url, "--token", &token, "--data", "hi"];
     let refused = home.cmtp(call);

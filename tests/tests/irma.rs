@@ -11,8 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cmtp_codec::SigningKey;
-use cmtp_codec::session::v1::Call;
-use cmtp_codec::session::{Hello, Message, Random, Transcript};
+use cmtp_codec::session::{Call, Hello, Message, Random, Transcript};
 use cmtp_spec::binding;
 use cmtp_tests::cluster::write_policies;
 use cmtp_tests::login::Login;

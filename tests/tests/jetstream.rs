@@ -27,8 +27,7 @@ async fn scene() -> (Node, Shop, Channel) {
 }
 
 fn connect(node: &Node) -> Channel {
-    Caller::allowed(node, &["--scope", "0xE:**", "--write", "0xE:**", "--write", "0xS:**"])
-        .channel()
+    Caller::allowed(node, &["--read", "0xE:**", "--write", "0xE:**", "--write", "0xS:**"]).channel()
 }
 
 /// Publishes the numbers as events of the channel `orders`.

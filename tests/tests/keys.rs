@@ -10,7 +10,7 @@ use cmtp_client::{Answer, Connection, LogSeen, Request};
 use cmtp_codec::{Fqmn, PublicKey, Unverified, Verdict};
 use cmtp_spec::{KeyUse, Status};
 use cmtp_tests::archive::{Maker, Plan};
-use cmtp_tests::load::{Caller, Load, check, entries};
+use cmtp_tests::load::{Caller, Load, check, entries, saved_proof};
 use cmtp_tests::{Home, KillPoint, Node, OutputExt, PACE, size};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -217,10 +217,15 @@ async fn a_stolen_layer_key_is_retired_and_its_earlier_seals_stay_valid() {
     let sealer = in_use(&connection).await;
     assert_ne!(before.replay().message.seal.key, sealer);
     assert!(is_authentic(saved(&before), &did));
+    let home = Home::new();
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--read", "0xI:**"]);
     let exported = |index: &Value| {
-        let output = node.cmtpd(&["journal", "export", &index.to_string()]);
-        output.succeeded();
-        is_authentic(output.stdout.into(), &did)
+        let file = home.file("proof.cmtp");
+        fs::write(&file, saved_proof(node.data(), index).unwrap()).unwrap();
+        let mut prove = home.command();
+        prove.arg("prove").arg(&file).args([&node.url(""), "--token", &token]);
+        prove.output().unwrap().succeeded();
+        is_authentic(fs::read(file).unwrap().into(), &did)
     };
     let connection = Caller::new(&node).connect().await;
     assert_eq!(connection.call(request("0xS:echo")).await.unwrap().status(), Status::OK);

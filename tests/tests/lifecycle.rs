@@ -287,7 +287,7 @@ fn requests_are_logged_only_with_the_access_log_flag() {
     for (wrapper, lines) in [(&[][..], 0), (&ACCESS_LOG, 1)] {
         let mut node = Node::start_wrapped("", wrapper);
         let home = Home::new();
-        let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**"]);
         let url = node.url("0xS:echo");
         let called = home.cmtp(["call", &url, "--token", &token, "--data", "a secret"]);
         called.succeeded();

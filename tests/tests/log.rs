@@ -272,7 +272,7 @@ impl LibraryCaller {
 fn a_saved_response_proves_its_entry_offline() {
     let mut node = Node::start("[log]\ninterval-ms = 50");
     let home = Home::new();
-    let token = node.grant(home.did.as_str(), &["--scope", "0xS:**"]);
+    let token = node.grant(home.did.as_str(), &["--read", "0xS:**"]);
     let file = home.file("answer.cmtp");
     let path = file.to_str().unwrap();
     let call = |arguments: &[&str]| {
@@ -301,7 +301,7 @@ fn a_saved_response_proves_its_entry_offline() {
     let policy = home.file("policy");
     let lines = format!("witness w {}\nquorum w\n", witness.unwrap().public());
     std::fs::write(&policy, lines).unwrap();
-    let (code, view) = verify(&["--policy", policy.to_str().unwrap()]);
+    let (code, view) = verify(&["--witnesses", policy.to_str().unwrap()]);
     assert_eq!((code, view["standing"]["is"].as_str()), (Some(5), Some("logged")), "{view:#}");
     // Changing any byte of the proof must fail verification.
     let bytes = std::fs::read(&file).unwrap();
@@ -327,7 +327,7 @@ fn a_rolled_back_node_is_rejected_by_a_client_with_a_newer_checkpoint() {
     let config = "[log]\ninterval-ms = 50";
     let mut node = Node::start(config);
     let home = Home::new();
-    let token = node.grant(home.did.as_str(), &["--scope", "0xS:**"]);
+    let token = node.grant(home.did.as_str(), &["--read", "0xS:**"]);
     let call = |node: &Node, receipt: &str| {
         let (url, did) = (node.url("0xS:echo"), &node.did);
         let arguments = ["call", &url, "--pin", did, "--token", &token, "--receipt", receipt];

@@ -86,7 +86,7 @@ impl Scene {
 
     /// Follows the outcome channel from its first event.
     fn watch(&self) -> Events {
-        let channel = Caller::allowed(&self.node, &["--scope", "0xE:mined"]).channel();
+        let channel = Caller::allowed(&self.node, &["--read", "0xE:mined"]).channel();
         Events::new(channel, Fqmn::parse("0xE:mined").unwrap(), Beginning::Event(1))
     }
 
@@ -102,7 +102,7 @@ impl Scene {
     }
 
     fn cmtp(&self, command: &str, target: &str, arguments: &[&str]) -> String {
-        let token = self.node.grant(&self.home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
+        let token = self.node.grant(&self.home.did, &["--read", "0xS:**", "--read", "0xE:**"]);
         let url = self.node.url(target);
         let output = self.home.cmtp([&[command, &url, "--token", &token], arguments].concat());
         output.succeeded().out()
@@ -131,7 +131,7 @@ impl Scene {
 async fn queue_is_drained_once_despite_repeated_kills() {
     let least: usize = size_from("CMTP_REQUESTS", 1_500, 3_000);
     let scene = Scene::new("");
-    let channel = Caller::allowed(&scene.node, &["--scope", "0xE:mined"]).channel();
+    let channel = Caller::allowed(&scene.node, &["--read", "0xE:mined"]).channel();
     let mined = Fqmn::parse("0xE:mined").unwrap();
     let (mut lines, mut hits, mut next) = (0, 0, 1);
     // Each round adds lines, and kills the miner once a fifth of them is done. A kill that comes too late does not count.
@@ -180,7 +180,7 @@ async fn followed_file_may_grow_rotate_and_be_truncated() {
     let path = scene.queue.to_str().unwrap();
     let add = |name: &str, text: &str| append(&scene.home.file(name), text);
     let mined = async |names: &str| until(names, async || scene.mined() == names).await;
-    let mut miner = scene.start(&[path, "--follow", "--at-once", "1"]);
+    let mut miner = scene.start(&[path, "--follow", "--concurrency", "1"]);
     mined("1").await;
     // A line counts only once its newline is written.
     add("requests.txt", "2;0xS:ec");
@@ -200,7 +200,7 @@ async fn followed_file_may_grow_rotate_and_be_truncated() {
     fs::copy(&scene.queue, scene.home.file("requests.txt.bak")).unwrap();
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
     add("requests.txt", "7;0xS:echo");
-    assert_eq!(scene.run(&["--complete", "--at-once", "1"]).0, Some(0));
+    assert_eq!(scene.run(&["--complete", "--concurrency", "1"]).0, Some(0));
     assert_eq!(scene.mined(), "1 2 3 4 5 6 7");
     assert!(scene.drain().contains("0 requests succeeded"));
 }
@@ -340,7 +340,7 @@ fn lines_have_none_of_the_miners_rights() {
     // A line cannot publish an outcome, even with a pattern that covers the channel.
     let queue = scene.home.file("wide.txt");
     fs::write(&queue, "3;0xEW:mined;{\"line\":9,\"id\":\"forged\"}\n4;0xEW:other;x\n").unwrap();
-    let wide = [queue.to_str().unwrap(), "--write", "0xE:**", "--at-once", "1"];
+    let wide = [queue.to_str().unwrap(), "--write", "0xE:**", "--concurrency", "1"];
     assert!(scene.command(&wide).output().unwrap().status.success());
     let statuses: Vec<_> = scene.outcomes().iter().map(|it| it["status"].clone()).collect();
     assert_eq!(statuses, [403, 403, 403, 201]);
@@ -349,12 +349,12 @@ fn lines_have_none_of_the_miners_rights() {
 #[test]
 fn endless_request_gets_an_outcome() {
     let scene = Scene::new("1;0xS:time:ticks\n2;0xS:time\n");
-    let drained = scene.command(&[scene.queue.to_str().unwrap(), "--at-once", "1"]).status();
+    let drained = scene.command(&[scene.queue.to_str().unwrap(), "--concurrency", "1"]).status();
     assert!(drained.unwrap().success());
     // Nothing is ever published on this channel.
     let queue = scene.home.file("quiet.txt");
     fs::write(&queue, "3;0xE:quiet\n").unwrap();
-    let quiet = [queue.to_str().unwrap(), "--scope", "0xE:quiet", "--timeout", "1"];
+    let quiet = [queue.to_str().unwrap(), "--read", "0xE:quiet", "--timeout", "1"];
     assert!(scene.command(&quiet).status().unwrap().success());
     let outcomes = scene.outcomes();
     let [stream, whole, quiet] = &outcomes[..] else { panic!("{outcomes:?}") };

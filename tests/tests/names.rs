@@ -54,7 +54,7 @@ fn a_name_is_called_looked_up_and_followed_in_any_spelling() {
         }
     }
     // Without access to the registered form, the feed would stay silent.
-    let narrow = "--scope 0xE:** --scope 0xR:bücher.mcom";
+    let narrow = "--read 0xE:** --read 0xR:bücher.mcom";
     let denied = scene.run_with(narrow, "sub", "0xR:bücher.mcom", "--from 0 --count 1");
     has(&denied, "also needs access to 0xR:xn--bcher-kva.mcom");
     has(&scene.register("xn--a.mcom"), r#"2: cmtp: "xn--a.mcom" is not a valid domain name"#);
@@ -121,4 +121,4 @@ fn a_name_that_looks_like_one_in_use_is_rejected() {
     has(&scene.register("paypal.mcom"), "it looks like the registered name paypa1.mcom");
 }
 
-const ALL: &str = "--scope 0xS:** --scope 0xE:** --scope 0xR:** --write 0xR:**";
+const ALL: &str = "--read 0xS:** --read 0xE:** --read 0xR:** --write 0xR:**";

@@ -69,7 +69,7 @@ fn a_service_of_another_nats_client_is_reached() {
         server.url
     );
     let (node, home) = (Node::start(&config), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xR:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--read", "0xR:**"]);
     let call = |target: &str, more: &[&str]| {
         let url = node.url(target);
         home.cmtp([&["call", &url, "--token", &token], more].concat())

@@ -62,7 +62,7 @@ fn status_is_operator_only_and_bypasses_the_journal() {
     assert_eq!(status(&node)["journal"]["entries"], before);
     let node = Node::start("");
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xI:**"]);
+    let token = node.grant(&home.did, &["--read", "0xI:**"]);
     for target in ["0xI:status", "0xI:status:sessions"] {
         let asked = home.cmtp(["call", &node.url(target), "--pin", &node.did, "--token", &token]);
         assert_eq!(asked.exited(1).out(), "");
@@ -101,7 +101,7 @@ fn session_is_listed_until_it_is_revoked() {
     let table = node.cmtpd(&["sessions"]).succeeded().out();
     assert!(table.contains(&home.did) && table.contains(grant), "{table}");
     assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
-    node.cmtpd(&["hangup", grant]).succeeded();
+    node.cmtpd(&["revoke", grant]).succeeded();
     assert_eq!(listed(), [] as [Value; 0]);
 }
 

@@ -1,5 +1,4 @@
-//! `--json` on every `cmtpd` command that prints a result, and the older spellings of `revoke` and
-//! `--concurrency`.
+//! `--json` on every `cmtpd` command that prints a result.
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
@@ -8,7 +7,7 @@ use std::time::UNIX_EPOCH;
 use cmtp_tests::help::{Help, all_help, commands};
 use cmtp_tests::load::entries;
 use cmtp_tests::{Home, Node, OutputExt, binary};
-use data_encoding::{BASE64, BASE64URL_NOPAD};
+use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
 /// The commands without `--json`, each with the reason.
@@ -129,7 +128,7 @@ fn grant_and_revoke_print_json() {
     let (node, home) = (Node::start(""), Home::new());
     let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let before = now();
-    let granted = json_of(&node, &["grant", "--to", &home.did, "--scope", "0xS:**", "--ttl", "5m"]);
+    let granted = json_of(&node, &["grant", "--to", &home.did, "--read", "0xS:**", "--ttl", "5m"]);
     let token = granted["token"].as_str().unwrap();
     let claims = claims(token);
     assert_eq!(granted, json!({ "token": token, "to": home.did, "expires": claims["exp"] }));
@@ -165,14 +164,6 @@ fn mine_export_and_backup_print_json() {
     assert_eq!(document(&node.cmtpd(&mine), 4), summary);
 
     let entries = entries(&node);
-    let write = entries.iter().find(|it| it["executed_write"] == true && it["status"] == 201);
-    let write = write.unwrap();
-    let export = ["journal", "export", &write["index"].to_string()];
-    let message = BASE64.encode(&node.cmtpd(&export).stdout);
-    let expected =
-        json!({ "index": write["index"], "seal": write["seal"], "message_base64": message });
-    assert_eq!(json_of(&node, &export), expected);
-
     let copy = directory.path().join("copy");
     let backup = json_of(&node, &["backup", copy.to_str().unwrap()]);
     assert_eq!((&backup["directory"], &backup["did"]), (&json!(copy), &json!(node.did)));
@@ -182,30 +173,7 @@ fn mine_export_and_backup_print_json() {
     assert!(count("entries") >= entries.len() as u64 && count("bytes") > 0, "{backup}");
     assert!(count("logged") <= count("entries"), "{backup}");
 
+    assert_eq!(node.cmtpd(&[&mine[..], &["--concurrency", "0"]].concat()).exited(2).out(), "");
     node.kill();
     assert_eq!(node.cmtpd(&mine).exited(3).out(), "");
-}
-
-#[test]
-fn older_spellings_work_but_are_not_documented() {
-    let (node, home) = (Node::start(""), Home::new());
-    let session = log_in(&node, &home);
-    assert_eq!(json_of(&node, &["hangup", &session])["revoked"], session);
-    assert_eq!(session_of(&node, &home), None);
-
-    for flag in ["--concurrency", "--at-once"] {
-        let queue = home.file(&format!("queue{flag}"));
-        fs::write(&queue, "1;0xS:echo\n").unwrap();
-        let queue = queue.to_str().unwrap();
-        assert_eq!(json_of(&node, &["mine", queue, flag, "1"])["succeeded"], 1, "{flag}");
-        assert_eq!(node.cmtpd(&["mine", queue, flag, "0"]).exited(2).out(), "", "{flag}");
-    }
-
-    let help = cmtpd(&["--help"]).succeeded().out();
-    assert!(
-        commands(&help).iter().any(|(name, _)| name == "revoke") && !help.contains("hangup"),
-        "{help}"
-    );
-    let help = cmtpd(&["mine", "--help"]).succeeded().out();
-    assert!(help.contains("--concurrency") && !help.contains("--at-once"), "{help}");
 }

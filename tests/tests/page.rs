@@ -105,7 +105,7 @@ fn browser_shows_the_log_state_names_and_channels() {
     let site = Site::new();
     let witness = Witness::start(&site.logs());
     let (node, home) = (site.start(&[&witness], &[]), Home::new());
-    let all = "--scope 0xS:** --scope 0xR:** --scope 0xE:alarms:** --write 0xS:** --write 0xR:** --write 0xE:**";
+    let all = "--read 0xS:** --read 0xR:** --read 0xE:alarms:** --write 0xS:** --write 0xR:** --write 0xE:**";
     let token = node.grant(&home.did, &all.split(' ').collect::<Vec<_>>());
     let writes = ["--write", "0xS:**", "--write", "0xR:**", "--write", "0xE:**", "--token", &token];
     Browsing::begin("views.mjs", &home, &node.url(""), &writes).end();
@@ -115,7 +115,7 @@ fn browser_shows_the_log_state_names_and_channels() {
 fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
     let (api, home) = (orders_api(), Home::new());
     let node = Node::start(&orders_route(&api));
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
     let mut browsing = Browsing::begin("calls.mjs", &home, &node.url(""), &options);
     browsing.wait_for("read");
@@ -127,7 +127,7 @@ fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
 fn browser_shows_a_conversation_and_an_upload() {
     let (api, node) = chat_api();
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
     Browsing::begin("conversation.mjs", &home, &node.url(""), &options).end();
     drop(api);
@@ -136,7 +136,7 @@ fn browser_shows_a_conversation_and_an_upload() {
 #[test]
 fn browser_shows_which_members_of_a_cluster_cosigned() {
     let (mut cluster, home) = (Cluster::start("[log]\ninterval-ms = 100\n", 3), Home::new());
-    let token = cluster.any().grant(&home.did, &["--scope", "0xS:**", "--scope", "0xC:witnesses"]);
+    let token = cluster.any().grant(&home.did, &["--read", "0xS:**", "--read", "0xC:witnesses"]);
     let mut browsing =
         Browsing::begin("cluster.mjs", &home, &cluster.url(""), &["--token", &token]);
     browsing.wait_for("complete");

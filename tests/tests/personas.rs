@@ -343,7 +343,7 @@ async fn node_records_are_stored_per_persona() {
     for persona in keyring.personas() {
         let before = logs();
         let (name, file) = (persona.name().as_str(), home.file(persona.name().as_str()));
-        let token = node.grant(&persona.did().to_string(), &["--scope", "0xS:**"]);
+        let token = node.grant(&persona.did().to_string(), &["--read", "0xS:**"]);
         // A call waits only briefly for its first checkpoint.
         until("a checkpoint is stored", async || {
             let output = home

@@ -350,7 +350,7 @@ async fn audit_reevaluates_every_decision() {
     // [POL-13]
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     let home = Home::new();
-    let token = scene.node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&home.did, &["--read", "0xS:**"]);
     let url = scene.node.url("0xS:echo");
     assert_eq!(scene.call("0xS:0x001:color").await.status(), Status::FORBIDDEN);
     let least = size(500, 10_000);

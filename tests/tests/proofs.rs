@@ -36,7 +36,7 @@ impl Scene {
              [[route]]\ntarget = \"0xSW:plain:**\"\n{to}\nmethods = [\"POST\"]\n"
         ));
         let home = Home::new();
-        let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
         Self { node, home, token }
     }
 
@@ -365,8 +365,9 @@ fn call_keeps_credentials_out_of_the_evidence() {
     let run =
         scene.call(&format!("0xSW:shop:a -H cookie:{SECRET} -H x-b:{FIELD} --retry 1m --json"));
     let index = run.expect(0, &["COOKIE: "]).json()["seal"]["r0"]["index"].to_string();
-    let entry = Run::from(scene.node.cmtpd(&["journal", "export", &index]));
-    entry.expect(0, &[FIELD]).lacks(&[SECRET]);
+    let entry = cmtp_tests::load::saved_proof(scene.node.data(), index).unwrap();
+    let entry = String::from_utf8_lossy(&entry);
+    assert!(entry.contains(FIELD) && !entry.contains(SECRET));
 }
 
 #[test]

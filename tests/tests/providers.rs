@@ -181,7 +181,7 @@ impl Scene {
         let policy = "permit (principal in Group::\"corp/admins\", action, resource);";
         fs::write(node.data().join("policies/admins.cedar"), policy).unwrap();
 
-        let scope = "--scope 0xS:** --write 0xS:** --write 0xR:** --write 0xA:code:**";
+        let scope = "--read 0xS:** --write 0xS:** --write 0xR:** --write 0xA:code:**";
         let operator = Caller::allowed(&node, &Vec::from_iter(scope.split(' '))).connect().await;
         call(&operator, STATE[1], "blue").await;
         call(&operator, "0xRW:register:shop.mcom:0xS:time", "").await;

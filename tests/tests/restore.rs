@@ -67,7 +67,7 @@ fn rotate(fixture: &mut Fixture, options: &[&str]) {
 
 fn renew(fixture: &mut Fixture) {
     fixture.token =
-        fixture.node.grant(&fixture.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+        fixture.node.grant(&fixture.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
 }
 
 /// Saves a response once a checkpoint covers it.
@@ -217,7 +217,7 @@ async fn a_member_cannot_acknowledge_a_new_event_with_the_number_of_a_lost_one()
     // [IDM-12]
     let mut fixture = Fixture::start(FAST_LOG);
     let backup = back_up(&fixture.node, &fixture.home, "backup");
-    let caller = Caller::allowed(&fixture.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let caller = Caller::allowed(&fixture.node, &["--read", "0xE:**", "--write", "0xE:**"]);
     let (channel, orders) = (caller.channel(), Fqmn::parse("0xE:orders").unwrap());
     let group = Group::new(channel.clone(), &orders, "billing").unwrap();
     fixture.succeeds("pub", "orders", &["lost"]);
@@ -274,7 +274,7 @@ async fn a_link_to_a_peer_with_a_conflicting_key_list_is_down() {
 #[test]
 fn the_backup_of_a_cluster_becomes_a_single_node() {
     let (cluster, home) = (Cluster::start("", 1), Home::new());
-    let token = cluster.any().grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = cluster.any().grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     home.cmtp([
         "call",
         &cluster.url("0xSW:0x001:color"),

@@ -55,7 +55,7 @@ impl Scene {
     /// Sets the clock to `hours` after the start.
     fn at(&mut self, hours: u64) {
         self.clock.set(&format!("+{hours}h"));
-        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| format!("--scope {it} --write {it}"));
+        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| format!("--read {it} --write {it}"));
         self.token = self.cmtpd(&format!("grant --to {} {}", self.home.did, all.join(" ")));
     }
 

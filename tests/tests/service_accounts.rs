@@ -132,7 +132,7 @@ fn a_door_and_a_subscriber_outlive_three_sessions() {
 fn a_subscriber_follows_its_token_file() {
     let (account, home) = (Account::new("[session]\nopen = false\n"), Home::empty());
     let grant = |ttl| {
-        let scope = ["--scope", "0xE:**", "--write", "0xE:**", "--ttl", ttl];
+        let scope = ["--read", "0xE:**", "--write", "0xE:**", "--ttl", ttl];
         account.node.grant(&account.owner.did, &scope)
     };
     let (file, lasting) = (account.owner.file("token"), grant("15m"));

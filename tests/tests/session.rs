@@ -99,12 +99,12 @@ fn reopened_session_is_no_wider_and_logout_opens_none() {
     good(&home, &["id", "new", "--no-passphrase"]);
     let did = good(&home, &["id", "show"]);
     good(&home, &["login", &url, "--yes", "--always", "--read", "0xS:echo"]);
-    assert!(node.cmtpd(&["hangup", &did]).status.success());
+    assert!(node.cmtpd(&["revoke", &did]).status.success());
     // The new session includes the recovery key, which this node requires.
     good(&home, &["call", &echo]);
     let listed: Value = serde_json::from_str(&good(&home, &["sessions", &url, "--json"])).unwrap();
     assert_eq!(listed["scope"], json!({ "read": ["0xS:echo"], "write": [] }));
-    assert!(node.cmtpd(&["hangup", &did]).status.success());
+    assert!(node.cmtpd(&["revoke", &did]).status.success());
     let grants = || entries(&node).iter().filter(|entry| entry["opcode"] == "0xIW").count();
     let before = grants();
     assert!(before >= 3, "the node's own, and two of the persona's");
@@ -121,15 +121,15 @@ fn operator_and_recovery_key_revoke_sessions() {
     good(&home, &["id", "new", "--no-passphrase"]);
     let did = good(&home, &["id", "show"]);
     good(&home, &["login", &url, "--yes", "--always"]);
-    let hung_up = node.cmtpd(&["hangup", &did]);
+    let hung_up = node.cmtpd(&["revoke", &did]);
     hung_up.succeeded();
     // A new session is opened, as the user allowed.
     good(&home, &["call", &echo]);
     let grant: Value = serde_json::from_str(&good(&home, &["sessions", "--json"])).unwrap();
-    let hung_up = node.cmtpd(&["hangup", grant["grant"].as_str().unwrap()]);
+    let hung_up = node.cmtpd(&["revoke", grant["grant"].as_str().unwrap()]);
     hung_up.succeeded();
     good(&home, &["call", &echo]);
-    let unknown = node.cmtpd(&["hangup", "not a name"]);
+    let unknown = node.cmtpd(&["revoke", "not a name"]);
     unknown.exited(2);
 
     let file = home.file("main.revocation");

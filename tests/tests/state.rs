@@ -71,7 +71,7 @@ fn list_shows_only_what_its_caller_may_read() {
     };
     assert_eq!(listed(ALL, "0x001"), ["a:mine", "a:mine:deep", "a:yours", "ab"]);
     assert_eq!(listed(ALL, "0x001:a"), ["a:mine", "a:mine:deep", "a:yours"]);
-    let some = ["--scope", "0xS:0x001:a", "--scope", "0xS:0x001:a:mine:**"];
+    let some = ["--read", "0xS:0x001:a", "--read", "0xS:0x001:a:mine:**"];
     assert_eq!(listed(&some, "0x001:a"), ["a:mine:deep"]);
     assert_eq!(fixture.run_with_grant(&some, "list", "0x001", &[]).status.code(), Some(1));
 }
@@ -151,7 +151,7 @@ fn events_reach_authorized_followers_in_order() {
         ["0xS:0x001:color is at version 1, 4 bytes", "0xS:0x001:color was removed, version 2"];
     assert_eq!(lines, changes);
     // A token for all events does not cover other callers' stored values.
-    let events = ["--scope", "0xE:**"];
+    let events = ["--read", "0xE:**"];
     let refused = fixture.run_with_grant(&events, "sub", "0xS:0x001", &["--from", "0"]);
     assert!(refused.err().contains("403"), "{}", refused.err());
 }
@@ -192,7 +192,7 @@ fn version(answer: &Answer) -> u64 {
 }
 
 const ALL: &[&str] = &[
-    "--scope", "0xS:**", "--scope", "0xR:**", "--scope", "0xE:**", "--write", "0xS:**", "--write",
+    "--read", "0xS:**", "--read", "0xR:**", "--read", "0xE:**", "--write", "0xS:**", "--write",
     "0xR:**", "--write", "0xE:**",
 ];
 

@@ -163,7 +163,7 @@ fn a_removal_survives_a_kill_an_erasure_and_a_lost_index() {
 
     succeeds(&node, &["erase", "--forget", "--of", &ada.did, "--yes"]);
     check(&node, Value::Null);
-    assert_eq!(audit(&ada, &node, &["grep", "--text", "lovelace"]), "");
+    assert_eq!(audit(&ada, &node, &["entries", "--text", "lovelace"]), "");
     node.kill();
     fs::remove_file(node.data().join("index")).unwrap();
     node.restart();
@@ -211,10 +211,10 @@ fn an_invitation_works_once_and_its_name_can_be_erased() {
     assert_eq!(homes.each_ref().map(|home| write(home, &node, &[]) == "ok"), results);
     let winner = &homes[results.iter().position(|it| *it).unwrap()];
     assert!(
-        audit(winner, &node, &["grep", "--member", "lovelace"])
+        audit(winner, &node, &["entries", "--member", "lovelace"])
             .contains("lovelace     0xSW:0x001:title")
     );
-    assert_eq!(audit(winner, &node, &["grep", &format!("--text={}", &valid[12..])]).len(), 0);
+    assert_eq!(audit(winner, &node, &["entries", &format!("--text={}", &valid[12..])]).len(), 0);
 
     // Cancelling an invitation that was just used must not look like a success.
     let used = valid.parse::<cmtp_codec::team::Invitation>().unwrap().public().to_string();
@@ -223,7 +223,7 @@ fn an_invitation_works_once_and_its_name_can_be_erased() {
     succeeds(&node, &["erase", "--redact", "--of", &winner.did, "--yes"]);
     succeeds(&node, &["erase", "--redact", "--name", "late", "--yes"]);
     for name in ["lovelace", "late"] {
-        assert_eq!(audit(winner, &node, &["grep", "--text", &format!("\"{name}\"")]), "");
+        assert_eq!(audit(winner, &node, &["entries", "--text", &format!("\"{name}\"")]), "");
     }
     assert!(list(&node).contains(&json!([null, "active", ["editors"]])), "{:?}", list(&node));
 }
@@ -233,7 +233,7 @@ fn only_the_operator_manages_the_team() {
     // [TEM-1] [TEM-2]
     let node = start();
     let (ada, other) = (member(&node, "ada"), Home::new());
-    let token = node.grant(&ada.did, &["--scope", "0xI:**", "--write", "0xI:**"]);
+    let token = node.grant(&ada.did, &["--read", "0xI:**", "--write", "0xI:**"]);
     let body = json!({ "persona": other.did, "name": "eve", "groups": [] }).to_string();
     for target in ["0xI:team:list", "0xIW:team:add", "0xIW:team:invite", "0xIW:team:remove"] {
         let output = ada.cmtp(["call", &node.url(target), "--token", &token, "--data", &body]);

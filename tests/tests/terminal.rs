@@ -20,7 +20,7 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let (node, home) = (Node::start(""), Home::new());
-        let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**"]);
         let file = home.file("saved.cmtp").to_str().unwrap().to_owned();
         let url = node.url("0xS:echo");
         let output = home.cmtp(["call", &url, "--token", &token, "--data", "hi", "--save", &file]);
@@ -86,7 +86,7 @@ fn trees_and_verdicts_are_coloured_on_a_terminal_only() {
 #[test]
 fn call_tree_follows_the_same_colour_rules() {
     let scene = Scene::new();
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     let url = scene.node.url("0xS:echo");
     for (color, is_coloured) in [("auto", false), ("always", true), ("never", false)] {
         let output = scene.home.cmtp(["--color", color, "call", &url, "-v", "--token", &token]);
@@ -115,7 +115,7 @@ fn output_fits_the_terminal() {
 
     let picture = scene.home.file("picture.png");
     fs::write(&picture, b"\x89PNG\r\n\x1a\n\0").unwrap();
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     // Omit the scheme, as users do.
     let url = scene.node.url("0xS:echo").replace("cmtp://", "");
     let data = format!("@{}", picture.display());
@@ -128,7 +128,7 @@ fn output_fits_the_terminal() {
 #[test]
 fn untrusted_control_characters_do_not_reach_the_terminal() {
     let (node, home) = (Node::start(""), Home::new());
-    let all = ["0xS:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]).concat();
+    let all = ["0xS:**", "0xE:**"].map(|it| ["--read", it, "--write", it]).concat();
     let token = node.grant(&home.did, &all);
     let raw = home.file("raw");
     fs::write(&raw, b"\x9b2J").unwrap();

@@ -80,7 +80,7 @@ fn by_way_of(program: &str, command: &Command) -> Command {
 fn passphrase_is_prompted_once_and_again_after_a_lock() {
     let (node, home) = (Node::start(""), unlocked());
     let shown = home.cmtp(["id", "show"]).succeeded().out();
-    let token = node.grant(shown.trim(), &["--scope", "0xS:**"]);
+    let token = node.grant(shown.trim(), &["--read", "0xS:**"]);
     let url = node.url("0xS:echo");
     let call = ["call", &url, "--token", &token, "--data", "hi"];
     assert_eq!(home.cmtp(call).succeeded().out(), "hi");

@@ -81,7 +81,7 @@ fn every_command_accepts_each_spelling_of_a_user() {
 
     for user in [PLAIN, ESCAPED, "corp/jos%c3%a9%20b", " \"corp/josé b\"\n"] {
         succeeds(node, &["policy", "explain", "--user", user, "--target", "shop/a"]);
-        for command in ["search", "grep"] {
+        for command in ["search", "entries"] {
             assert!(shop.audit(command, "--user", user).contains(ESCAPED), "{command} {user}");
         }
         let plan = node.cmtpd(&["erase", "--forget", "--user", user, "--dry-run", "--json"]);
@@ -119,7 +119,7 @@ fn every_command_rejects_an_impossible_user_alike() {
             let error = output.exited(2).err();
             assert!(error.contains(&format!("the user {user:?} {cause}")), "{error}");
         }
-        for command in ["search", "grep"] {
+        for command in ["search", "entries"] {
             let note = home.cmtp(["audit", command, data, "--user", user]).succeeded().err();
             assert!(note.contains(&format!("the user {user:?} {cause}")), "{note}");
         }

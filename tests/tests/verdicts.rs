@@ -63,7 +63,7 @@ fn a_proof_names_the_api_and_whether_the_request_reached_it() {
     // [RCP-18]
     let counter = Counter::start();
     let config = counter.api("orders") + &counter.api("sandbox");
-    let fixture = Fixture::with_grant(&config, &["--scope", "0xS:**", "--write", "0xS:orders:**"]);
+    let fixture = Fixture::with_grant(&config, &["--read", "0xS:**", "--write", "0xS:orders:**"]);
     let file = fixture.home.file("proof.cmtp");
     let shown = |target: &str| {
         let arguments = ["-H", "http-path: /v1/7", "--data", "1", "--save", file.to_str().unwrap()];

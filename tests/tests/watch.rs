@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use crate::events::program::Program;
 
-const ALL: [&str; 6] = ["--scope", "0xS:**", "--write", "0xS:**", "--scope", "0xE:**"];
+const ALL: [&str; 6] = ["--read", "0xS:**", "--write", "0xS:**", "--read", "0xE:**"];
 
 fn put(key: &str, version: u64) -> Option<Watched> {
     Some(Watched::Put { key: key.to_owned(), version })
@@ -57,7 +57,7 @@ async fn a_watch_shows_only_what_its_caller_may_read() {
     // [STT-5] [EVT-3]
     let node = Node::start("");
     let owner = State::new(Caller::allowed(&node, &ALL).channel());
-    let scope = ["--scope", "0xS:0x001", "--scope", "0xS:0x001:mine", "--scope", "0xE:**"];
+    let scope = ["--read", "0xS:0x001", "--read", "0xS:0x001:mine", "--read", "0xE:**"];
     let guest = State::new(Caller::allowed(&node, &scope).channel());
     let write = async || {
         owner.write_all("0x001", ["hers", "mine"].map(|key| (key, Change::put("x")))).await.unwrap()
@@ -158,7 +158,7 @@ async fn initial_values_need_no_request_per_key() {
         assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), value);
     }
     assert!(entries(&node).len() < 20, "{}", entries(&node).len());
-    let scope = ["--scope", "0xS:0x001", "--scope", "0xS:0x001:004", "--scope", "0xE:**"];
+    let scope = ["--read", "0xS:0x001", "--read", "0xS:0x001:004", "--read", "0xE:**"];
     let guest = State::new(Caller::allowed(&node, &scope).channel());
     let mut watch = guest.watch_with_values("0x001").await.unwrap();
     assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), values[4]);

@@ -28,7 +28,7 @@ export class Reader {
 
   /** @param {{ url: string, prefix: string, scratch: string, signal: AbortSignal }} options */
   static async open({ url, prefix, scratch, signal }) {
-    const scope = ["--scope", `0xS:${prefix}`, "--scope", `0xS:${prefix}:**`];
+    const scope = ["--read", `0xS:${prefix}`, "--read", `0xS:${prefix}:**`];
     const door = new Cmtp(["door", url, "--listen", "127.0.0.1:0", ...scope, "--login"], { signal });
     const greeting = String((await door.lines().next()).value);
     const address = /listens on http:\/\/127\.0\.0\.1:(\d+)/.exec(greeting);

@@ -30,9 +30,9 @@ export class World {
   static async create(test, scopes = ["0xS:echo"]) {
     const world = new World(test);
     await world.startNode();
-    const everything = ["0xS:**", "0xE:**"].flatMap((it) => ["--scope", it, "--write", it]);
+    const everything = ["0xS:**", "0xE:**"].flatMap((it) => ["--read", it, "--write", it]);
     world.user = await world.identity("user", everything);
-    world.mirrorUser = await world.identity("mirror-user", scopes.flatMap((it) => ["--scope", it]));
+    world.mirrorUser = await world.identity("mirror-user", scopes.flatMap((it) => ["--read", it]));
     return world;
   }
 

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_base::{clock, entropy};
-use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
-    self as messages, Confirm, Consent, GrantName, Hello, Issued, LoginText, Message, Parties,
-    Random, Renew, ScopeTexts, Transcript,
+    self as messages, Ask, Call, Confirm, Consent, GrantName, Hello, Issued, LoginText, Message,
+    Parties, Random, Renew, ScopeTexts, Transcript,
 };
 use cmtp_codec::team::Join;
 use cmtp_codec::{

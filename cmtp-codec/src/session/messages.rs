@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::hash::Digest;
 use crate::key::PublicKey;
-use crate::object::{Object, non_null, non_null_object, object, objects};
+use crate::object::{Object, non_null, non_null_object, object};
 use crate::pattern::{Pattern, PatternError, Scope, TooManyPatterns};
 use crate::session::Transcript;
 
@@ -76,32 +76,6 @@ pub struct Hello {
     pub persona: PublicKey,
     /// The client's nonce.
     pub nonce: Random,
-}
-
-/// The `call` message of version 0. [`v1::Call`](super::v1::Call) covers both versions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Call {
-    /// The highest version that both sides support.
-    pub version: u64,
-    /// The node's root key.
-    #[serde(with = "did")]
-    pub node: PublicKey,
-    /// The node's nonce.
-    pub nonce: Random,
-    /// The items that the node requests.
-    #[serde(deserialize_with = "objects")]
-    pub asks: Vec<Ask>,
-}
-
-/// An item that the node requests from the client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Ask {
-    /// `recovery`, or `issuer:NAME`.
-    pub what: String,
-    /// Whether the item is required for a session.
-    pub required: bool,
 }
 
 /// The `answer` message, with the persona's credentials and requested scope.
@@ -216,12 +190,6 @@ impl Message for Hello {
             1..=VERSIONS_MAX if ascends => check_safe_integers(&self.versions),
             _ => Err("versions: expected 1 to 16 numbers, ascending"),
         }
-    }
-}
-
-impl Message for Call {
-    fn check(&self) -> Result<(), &'static str> {
-        check_call(self.version, self.asks.len())
     }
 }
 
@@ -407,15 +375,8 @@ fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, St
     from.deserialize_map(UniqueKeys)
 }
 
-pub(super) fn check_call(version: u64, asks: usize) -> Result<(), &'static str> {
-    match asks as u64 {
-        0..=limits::SESSION_ASKS_MAX => check_safe_integers(&[version]),
-        _ => Err("asks: too many"),
-    }
-}
-
 /// Checks that every JSON parser can represent the numbers exactly.
-fn check_safe_integers(numbers: &[u64]) -> Result<(), &'static str> {
+pub(super) fn check_safe_integers(numbers: &[u64]) -> Result<(), &'static str> {
     let is_exact = numbers.iter().all(|&number| number < NUMBER_END);
     if is_exact { Ok(()) } else { Err("expected numbers below 2^53") }
 }

@@ -16,8 +16,7 @@ mod source;
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::session::LoginText;
-use cmtp_codec::session::v1::{Ask, DeviceFlow};
+use cmtp_codec::session::{Ask, DeviceFlow, LoginText};
 use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::{binding, limits};

@@ -9,7 +9,6 @@ mod cosigned;
 mod cosigners;
 mod directory;
 pub(crate) mod edge;
-mod marked;
 mod prune;
 mod repair;
 mod sequencer;
@@ -46,7 +45,6 @@ pub(crate) use crate::storage::log::continuity::{
 use crate::storage::log::cosigned::RecentCheckpoints;
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, KEPT_CHECKPOINTS, LogDir, log_name};
-pub use crate::storage::log::marked::marked_proof;
 use crate::storage::log::sequencer::{
     RecentSeals, Sequencer, SequencerTask, restore, without_repeats,
 };

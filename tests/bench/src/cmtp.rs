@@ -234,7 +234,7 @@ impl Node {
     /// Replaces the token file, which the door follows. A run may outlast a token.
     fn grant(&self) -> anyhow::Result<()> {
         let mut grant = Command::new(&self.client.cmtpd);
-        grant.args(["grant", "--to", &self.client.did, "--scope", "0xS:**"]);
+        grant.args(["grant", "--to", &self.client.did, "--read", "0xS:**"]);
         grant.args(["--write", "0xS:**", "--write", "0xE:**", "--data"]);
         let new = self.folder.join("token.new");
         fs::write(&new, output(grant.arg(self.folder.join("data")))?)?;

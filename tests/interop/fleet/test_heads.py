@@ -103,7 +103,7 @@ class Faults(Heads):
         self.node.cmtpd("member", "add", "zoe", json.loads(did)["did"])
         self.fill(15)
         since = datetime.now(UTC).isoformat()
-        token = self.node.cmtpd("grant", "--to", json.loads(did)["did"], "--scope", "0xS:**").stdout.strip()
+        token = self.node.cmtpd("grant", "--to", json.loads(did)["did"], "--read", "0xS:**").stdout.strip()
         address = self.node.cmtpd("status", "--json").stdout
         self.cmtp("call", f"cmtp://{json.loads(address)['address']}/0xS:echo", "--token", token, "--pin", self.pin)
         self.node.wait_for_archive()

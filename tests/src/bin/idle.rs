@@ -112,7 +112,7 @@ impl Caller {
     fn new(program: &str, data: &Path, line: &str) -> Self {
         let key = SigningKey::from_seed(&[1; 32]).expect("a key");
         let granted = Command::new(program)
-            .args(["grant", "--scope", "0xS:**", "--to", &key.public().to_string(), "--data"])
+            .args(["grant", "--read", "0xS:**", "--to", &key.public().to_string(), "--data"])
             .arg(data)
             .output()
             .expect("cmtpd starts");

@@ -58,7 +58,7 @@ impl Bench {
     /// Opens a connection for each subscriber. They start at different events, and never read.
     async fn subscribe(&self) -> Vec<(Wire, SendStream, RecvStream)> {
         let key = SigningKey::from_seed(&[1; 32]).expect("a key");
-        let token = self.node.grant(&key.public().to_string(), &["--scope", "0xE:**"]);
+        let token = self.node.grant(&key.public().to_string(), &["--read", "0xE:**"]);
         let addresses = [(); 4].map(|()| fresh_address());
         let mut subscribers = Vec::new();
         for number in 0..SUBSCRIBERS {

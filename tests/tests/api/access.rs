@@ -119,7 +119,7 @@ fn a_local_api_is_closed_to_logins_from_other_machines() {
     let serve = format!("exec \"$@\" --api shop={}", upstream.url());
     let node = Node::start_wrapped("", &["sh", "-c", &serve, "sh"]);
     let scene = Scene { node, upstream, home: Home::new() };
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     let proxy = Relay::start(&scene.node.address);
     let call = |options: &[&str], is_remote: bool| {
         let mut call = scene.home.command();

@@ -28,7 +28,7 @@ fn two_commands_say_who_changed_order_7_in_march_and_to_what() {
         stdout_of(command.arg("--data").arg(&data)).trim().to_owned()
     };
     let call = |home: &Home, line: &str| {
-        let token = cmtpd(&format!("grant --to {} --scope 0xS:** --write 0xS:**", home.did));
+        let token = cmtpd(&format!("grant --to {} --read 0xS:** --write 0xS:**", home.did));
         let line = format!("call {url}{line} --token {token}");
         let output = clock.cmtp(home, &line.split(' ').collect::<Vec<_>>());
         assert!(output.status.success(), "{line}: {output:?}");
@@ -97,7 +97,7 @@ fn two_commands_say_who_changed_order_7_in_march_and_to_what() {
     assert_eq!(methods("--target shop:** --method patch,delete"), ["PATCH", "PATCH", "DELETE"]);
     // `grep` still has a line for each entry, and matches substrings.
     let entries =
-        run(&format!("audit grep archive --keys keys --target 0xSW:shop:orders:7 {march}"));
+        run(&format!("audit entries archive --keys keys --target 0xSW:shop:orders:7 {march}"));
     assert_eq!(entries.lines().count(), 4, "{entries}");
 }
 
@@ -105,7 +105,7 @@ fn two_commands_say_who_changed_order_7_in_march_and_to_what() {
 fn no_spelling_or_method_field_hides_a_request_from_a_search() {
     let scene = Scene::new(SHOP);
     let (node, home) = (&scene.node, &scene.home);
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     for (line, exit) in [
         // [HTP-3] These have no `http-path`.
         ("0xSW:shop:Orders:7 -X PATCH -d x", 0),

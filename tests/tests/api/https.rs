@@ -126,11 +126,7 @@ impl Public {
 
 fn add_key(node: &Node, arguments: &[&str]) -> String {
     let api = if arguments.contains(&"--for") { &[][..] } else { &["--for", "shop"] };
-    node.cmtpd(&[&["door", "key", "add"], arguments, api].concat())
-        .succeeded()
-        .out()
-        .trim()
-        .to_owned()
+    node.cmtpd(&[&["api-key", "add"], arguments, api].concat()).succeeded().out().trim().to_owned()
 }
 
 fn with(key: &str, line: &str) -> Call {

@@ -119,11 +119,11 @@ fn every_reading_must_be_permitted_and_in_scope() {
                   permit (principal, action, resource) when { context.granted == \"operator\" };";
     let scene = Scene::with_policy(SHOP, policy, &[]);
     let public = "0xS:shop:public:**";
-    let token = scene.node.grant(&scene.home.did, &["--scope", public]);
+    let token = scene.node.grant(&scene.home.did, &["--read", public]);
     let doors = [
         ApiDoor::spawn(&mut scene.door_command("shop")),
         ApiDoor::spawn(scene.door_command("shop").args(["--token", &token])),
-        scene.door(&["--scope", public]),
+        scene.door(&["--read", public]),
     ];
     let unrestricted = scene.door(&[]);
     for door in &doors {

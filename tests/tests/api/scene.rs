@@ -146,7 +146,7 @@ impl Scene {
     /// Returns whether a decrypted field or body in the journal contains `text`.
     pub fn journal_has(&self, text: &str) -> bool {
         let mut grep = self.home.command();
-        grep.args(["audit", "grep", "--json", &format!("--text={text}")]).arg(self.node.data());
+        grep.args(["audit", "entries", "--json", &format!("--text={text}")]).arg(self.node.data());
         !stdout_of(&mut grep).is_empty()
     }
 

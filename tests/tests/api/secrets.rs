@@ -11,7 +11,7 @@ use cmtp_spec::CloseCode;
 use cmtp_tests::ACCESS_LOG;
 use cmtp_tests::Home;
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::load::entries;
+use cmtp_tests::load::decrypted_messages;
 use cmtp_tests::wire::{Forge, Wire, salt, signed};
 
 use super::client::Call;
@@ -52,7 +52,7 @@ async fn secret_headers_arrive_and_are_stored_nowhere() {
     let wrapper = [&["env", "RUST_LOG=trace"][..], &ACCESS_LOG].concat();
     let config = format!("{SHOP}secrets = [\"X-Pin\"]\n");
     let mut scene = Scene::wrapped(&config, &wrapper);
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let mut command = scene.door_command("shop");
     command.args(["--token", &token, "--write", "0xS:shop:**", "--open"]);
     // Without a path, no browser is opened.
@@ -107,9 +107,7 @@ async fn secret_headers_arrive_and_are_stored_nowhere() {
     scene.node.signal("TERM");
     scene.node.wait();
     assert!(scene.journal_has(TENANT) && !scene.journal_has(SECRET));
-    let export = |index: String| scene.node.cmtpd(&["journal", "export", &index]).stdout;
-    let exported = entries(&scene.node).into_iter().map(|it| export(it["index"].to_string()));
-    let exported = Vec::from_iter(exported);
+    let exported = decrypted_messages(&scene.node);
     assert!(exported.iter().filter(|it| has(it, TENANT)).count() >= ids.len());
     assert!(!exported.iter().any(|it| has(it, SECRET)));
     assert!(!any_file_has(scene.node.data(), SECRET));

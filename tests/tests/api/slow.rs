@@ -32,7 +32,7 @@ fn behind_a_slow_line(scene: &Scene, gap: Duration) -> ApiDoor {
             }
         });
     }
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let options = ["door", &url, "--for", "shop", "--token", &token, "--write", "0xS:shop:**"];
     ApiDoor::spawn(scene.home.command().args(options))
 }

@@ -216,7 +216,7 @@ fn call(lie: Lie) -> Vec<u8> {
         _ => (0, NODE),
     };
     let required = lie == Lie::CallRequires;
-    let asks = vec![Ask { what: "recovery".to_owned(), required }];
+    let asks = vec![Ask::new("recovery".to_owned(), required)];
     let call = Call { version, node: key(node).public(), nonce: Random([1; 32]), asks }.to_bytes();
     match lie {
         Lie::CallJson => [br#"{"more":1,"#, &call[1..]].concat(),

@@ -85,7 +85,7 @@ async fn operators(attacks: &mut Attacks, scene: &mut Scene) {
     let holder = key(12);
     let wire = scene.wire().await;
     let persona = Persona { wire: &wire, key: &holder };
-    let made = || scene.node.grant(&holder.public().to_string(), &["--scope", "0xS:**"]);
+    let made = || scene.node.grant(&holder.public().to_string(), &["--read", "0xS:**"]);
     let (one, other) = (made(), made());
     assert_eq!(persona.hang_up(&one, None).await.answer().status(), Status::OK);
     let run = shows(&wire, &one, &holder);
@@ -105,7 +105,7 @@ async fn hangups(attacks: &mut Attacks, scene: &mut Scene) {
     let persona = Persona { wire: &wire, key: &thief };
     let own = persona.session().await;
     let victim = &scene.issued;
-    let by_hand = scene.node.grant(&key(42).public().to_string(), &["--scope", "0xS:**"]);
+    let by_hand = scene.node.grant(&key(42).public().to_string(), &["--read", "0xS:**"]);
     let by_hand = forge(&scene.node, &by_hand);
     let named = [
         ("a hangup of another's grant", FORBIDDEN, format!("[\"{}\"]", victim.grant)),
@@ -171,7 +171,7 @@ async fn after_kill(attacks: &mut Attacks) {
     let consented = persona.confirmed().await;
     let consent = signed(persona.origin(&persona.consent(&consented)), &holder);
     let second = issued(&wire.exchange(&[], &consent).await.answer());
-    let by_hand = scene.node.grant(&holder.public().to_string(), &["--scope", "0xS:**"]);
+    let by_hand = scene.node.grant(&holder.public().to_string(), &["--read", "0xS:**"]);
     let named = format!("[\"{}\"]", first.grant);
     assert_eq!(persona.hang_up(&second.token, Some(&named)).await.answer().status(), Status::OK);
     let did = format!("[\"{}\"]", holder.public());

@@ -87,7 +87,7 @@ impl Scene {
     /// Gives the bystander an operator token, which session settings do not affect.
     pub fn with_operator(mut self) -> Self {
         let to = self.key.public().to_string();
-        self.issued.token = self.node.grant(&to, &["--scope", "0xS:**"]);
+        self.issued.token = self.node.grant(&to, &["--read", "0xS:**"]);
         self
     }
 

@@ -68,7 +68,7 @@ async fn retired(attacks: &mut Attacks) {
     until("the node has the new keys", async || scene.wire().await.keys.number > before).await;
     let wire = scene.wire().await;
     // The bystander uses a token from the new key.
-    scene.issued.token = scene.node.grant(&key.public().to_string(), &["--scope", "0xS:**"]);
+    scene.issued.token = scene.node.grant(&key.public().to_string(), &["--read", "0xS:**"]);
     // The key is no longer listed, so it counts as unknown.
     let fate = Fate::Counted(Status::TOKEN_INVALID, HEADER);
     let run = async {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cmtp_spec::{EntryType, Status};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Maker};
@@ -10,7 +10,7 @@ use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, OutputExt, binary, files, python, reserve_port};
 use serde_json::Value;
 
-use super::{CONFIG, DATA, arg, calls, verify};
+use super::{CONFIG, DATA, arg, calls, receipt, verify};
 
 /// One audit, in every form of output.
 struct Outputs {
@@ -74,16 +74,6 @@ fn maker(folder: &Path, name: &str, reads: usize) -> Maker {
         maker.commit();
     }
     maker
-}
-
-/// Saves the proof of the call at `index`.
-fn proof(archive: &Archive, index: u64) -> PathBuf {
-    let seed = format!("cmtp-node-key-v0 {}\n", "01".repeat(32));
-    fs::write(archive.folder.join("node.key"), seed).unwrap();
-    let output = Node::stopped(&archive.folder).cmtpd(&["journal", "export", &index.to_string()]);
-    let path = archive.folder.join(format!("{index}.cmtp"));
-    fs::write(&path, &output.succeeded().stdout).unwrap();
-    path
 }
 
 #[test]
@@ -168,7 +158,7 @@ fn sound_needs_entries_a_signature_and_every_receipt() {
     truncate(&empty, "entries", &|_| 0);
     truncate(&empty, "keys", &|_| 0);
     truncate(&cut, "records", &|length| length - 9);
-    let last = proof(&long, 5);
+    let last = receipt(&long, 5);
     let receipt = ["--receipt", arg(&last)];
     let none: &[&str] = &[];
     let table = [
@@ -203,7 +193,7 @@ fn notes_before_a_restore_are_a_loss_and_no_split_view() {
     };
     for (lost, notes) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         let old = maker(folder.path(), &format!("old-{lost}-{notes}"), 1 + lost).finish();
-        let receipt = proof(&old, backup.entries);
+        let receipt = receipt(&old, backup.entries);
         let restore = |name: &str, cites: Option<&Archive>| {
             let mut maker = maker(folder.path(), &format!("{name}-{lost}-{notes}"), 1);
             (0..notes).for_each(|_| maker.note(EntryType::KEYS, &maker.key_list().to_bytes()));

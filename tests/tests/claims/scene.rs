@@ -35,7 +35,7 @@ impl Scene {
         let (nodes, home) = ([Node::start(&first), Node::start(&listed)], Home::new());
         let tokens = nodes
             .each_ref()
-            .map(|it| it.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:bank:**"]));
+            .map(|it| it.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:bank:**"]));
         Self {
             nodes,
             file: home.file("funds.claim"),

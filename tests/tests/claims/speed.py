@@ -68,7 +68,7 @@ def claims(node):
     run(BIN / "cmtp", "id", "new", "--no-passphrase")
     caller, did = run(BIN / "cmtp", "id", "show"), node.run("did")
     node.run("policy", "allow", "bank", "--as", caller)
-    token, proofs = node.run("grant", "--to", caller, "--scope", "0xS:bank:**"), [f"{number}.cmtp" for number in range(100)]
+    token, proofs = node.run("grant", "--to", caller, "--read", "0xS:bank:**"), [f"{number}.cmtp" for number in range(100)]
     for proof in proofs:
         run(BIN / "cmtp", "call", f"cmtp://127.0.0.1:{node.quic}/bank/accounts/{proof}", "--pin", did, "--token", token, "--save", proof)
     report("start of cmtp, ms", [milliseconds("--version") for _ in range(51)])

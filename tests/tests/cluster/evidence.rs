@@ -30,7 +30,7 @@ fn a_proof_shows_that_a_majority_has_the_response() {
     fs::write(&policy, &majority).unwrap();
     let (policy_path, saved) = (policy.to_str().unwrap(), saved.to_str().unwrap());
     let options =
-        ["--data", "blue", "--receipt", "witnessed", "--policy", policy_path, "--save", saved];
+        ["--data", "blue", "--receipt", "witnessed", "--witnesses", policy_path, "--save", saved];
     user.body(&cluster.url("0xSW:0x001:color"), &options);
     // [AUD-1] A reader written from the specification accepts the entries of a cluster.
     cluster[away].read_by_peer();
@@ -43,7 +43,7 @@ fn a_proof_shows_that_a_majority_has_the_response() {
             saved,
             "--pin",
             &did,
-            "--policy",
+            "--witnesses",
             policy_path,
             "--by",
             &user.home.did,
@@ -69,7 +69,7 @@ fn a_member_that_is_behind_the_witnesses_catches_up() {
     let (user, policy, late) =
         (User::new(cluster.any()), cluster.file("policy"), cluster.followers()[0]);
     fs::write(&policy, format!("witness outside {}\nquorum outside\n", witness.key)).unwrap();
-    let witnessed = ["--receipt", "witnessed", "--policy", policy.to_str().unwrap()];
+    let witnessed = ["--receipt", "witnessed", "--witnesses", policy.to_str().unwrap()];
 
     cluster[late].kill();
     user.body(&cluster.url("0xS:echo"), &witnessed);

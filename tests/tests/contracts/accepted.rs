@@ -45,7 +45,7 @@ async fn any_accepted_requests_pass_the_audit() {
     // Use the interpreter, because the compiler waits for an idle core.
     let wrapper = [&CONTRACT_PRIORITY[..], &["env", "CMTPD_INTERPRET=true"]].concat();
     let node = Node::start_wrapped(&routes.concat(), &wrapper);
-    let grant = format!("{ALL} --scope 0xE:** --write 0xE:**");
+    let grant = format!("{ALL} --read 0xE:** --write 0xE:**");
     let people = [Person::new(&node, &grant).await, Person::new(&node, &grant).await];
     let address = people[0].install("probe", "probe", reads_all()).await;
     let owners = people.each_ref().map(|it| it.did.clone());

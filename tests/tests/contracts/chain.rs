@@ -72,7 +72,7 @@ async fn contract_info_comes_from_the_record_and_is_a_read_across_owners() {
     let fixed = ada.install("fixed", "probe", json!({ "upgrade": "immutable" })).await;
     bob.install("undeclared", "probe", json!({})).await;
     bob.install("declared", "probe", json!({ "reads": ["0xA:code:info:*"] })).await;
-    let narrow = Person::new(&node, "--scope 0xA:own:do --scope 0xA:declared:do").await;
+    let narrow = Person::new(&node, "--read 0xA:own:do --read 0xA:declared:do").await;
     let id = u64::from_str_radix(&code("probe")[..16], 16).unwrap();
     let expected = |admin: Option<&str>| json!({ "code_id": id, "creator": ada.did, "admin": admin, "pinned": false, "ibc_port": null });
     assert_eq!(decoded(&query(&narrow, "own", info_of(&own)).await), expected(Some(&ada.did)));

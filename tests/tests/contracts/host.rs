@@ -142,7 +142,7 @@ async fn a_contract_has_no_more_access_than_its_caller() {
         ada.says(&format!("0xSW:0x001:{key}"), "blü").await;
     }
     let grant = format!(
-        "--write 0xA:code:** --write 0xA:eve:* --write 0xA:b:* --scope 0xS:0x001:open --scope 0xA:{address} --scope 0xA:*:a --scope 0xA:a"
+        "--write 0xA:code:** --write 0xA:eve:* --write 0xA:b:* --read 0xS:0x001:open --read 0xA:{address} --read 0xA:*:a --read 0xA:a"
     );
     let eve = Person::new(&node, &grant).await;
     eve.install("eve", "probe", json!({ "reads": ["0xS:0x001:open"] })).await;

@@ -13,7 +13,7 @@ async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {
     let (ada, bob) = (Person::new(&node, ALL).await, Person::new(&node, ALL).await);
     let staff = Person::new(
         &node,
-        "--write 0xA:** --write 0xA:*:deploy --scope 0xA:code:list --scope 0xA:code:info:own",
+        "--write 0xA:** --write 0xA:*:deploy --read 0xA:code:list --read 0xA:code:info:own",
     )
     .await;
     ada.install("own", "probe", json!({ "rows": 2, "bytes": 20 })).await;

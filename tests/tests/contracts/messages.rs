@@ -51,7 +51,7 @@ async fn no_spelling_of_a_call_gets_past_a_policy_on_its_method() {
         has(&ada.says(target, message).await, expected);
     }
     assert_eq!(ada.says("0xS:greeter:count", "").await, "0");
-    let state_only = Person::new(&node, "--scope 0xS:**").await;
+    let state_only = Person::new(&node, "--read 0xS:**").await;
     assert_eq!(state_only.says("0xS:greeter:count", "").await, "0");
     // The SDK does not rely on the host for this.
     assert_eq!(ada.does("0xA:proxy", json!([["method", r#"{"greet":[]}"#]])).await, "greet");

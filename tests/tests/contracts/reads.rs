@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::scene::{ALL, Person, Shell, code, has, reads_all, start};
 
-const AUTHOR: &str = "--write 0xA:code:** --scope 0xS:0x001:public:* --scope 0xA:payroll:*";
+const AUTHOR: &str = "--write 0xA:code:** --read 0xS:0x001:public:* --read 0xA:payroll:*";
 
 fn steps(step: Value) -> String {
     json!({ "do": [step] }).to_string()

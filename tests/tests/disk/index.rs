@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// The output of `cmtp VERB …/0x001:invoice-17 MORE…`.
 fn invoice(node: &Node, home: &Home, verb: &str, more: &[&str]) -> String {
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let output =
         home.cmtp([&[verb, &node.url("0x001:invoice-17"), "--token", &token], more].concat());
     let text = if output.status.success() { output.stdout } else { output.stderr };

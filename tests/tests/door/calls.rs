@@ -82,7 +82,7 @@ fn a_write_with_an_idempotency_key_runs_once() {
 #[test]
 fn an_error_says_what_to_do() {
     let mut node = Node::start("");
-    let door = Door::open(&node, &["--scope", "0xS:**"]);
+    let door = Door::open(&node, &["--read", "0xS:**"]);
     for (request, status, title, remedy, says) in [
         ("GET /0xS:nowhere", 404, "not-found", "fix-request", "0xS:nowhere"),
         ("PUT /0xS:0x001:a", 405, "write-form-required", "use-write-form", "PUT /0xSW:0x001:a"),

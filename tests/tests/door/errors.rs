@@ -97,7 +97,7 @@ fn a_broken_log_does_not_deny_that_a_write_was_executed() {
     node.kill();
     copy(data.path(), backup.path());
     node.restart();
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     // The second call stores a checkpoint that includes the first, which the backup lacks.
     for _ in 0..2 {
         let url = node.url("0xS:echo");

@@ -39,7 +39,7 @@ impl Door {
 
     /// Like [`Door::open`], for the user of `home`.
     pub fn open_as(home: Home, node: &Node, options: &[&str]) -> Self {
-        let grant = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
+        let grant = ["--read", "0xS:**", "--read", "0xR:**", "--write", "0xS:**"];
         let token = node.grant(&home.did, &grant);
         let socket = home.file("door/socket");
         let mut command = home.command();

@@ -1,4 +1,4 @@
-//! `--scope` applies to the resolved target of a request, however it is spelled.
+//! `--read` applies to the resolved target of a request, however it is spelled.
 
 use cmtp_tests::Node;
 
@@ -19,7 +19,7 @@ fn run(node: &Node, door: &Door, line: &str) {
 #[test]
 fn a_name_reaches_nothing_beyond_the_scope() {
     let node = Node::start("");
-    let door = Door::open(&node, &["--scope", "0xS:0x001:public", "--scope", "0xR:**"]);
+    let door = Door::open(&node, &["--read", "0xS:0x001:public", "--read", "0xR:**"]);
     for line in [
         "put ~0x001:secret hunter2",
         "put ~0x001:public hello",
@@ -51,7 +51,7 @@ fn a_name_reaches_nothing_beyond_the_scope() {
 #[test]
 fn a_change_feed_needs_the_keys_that_it_names() {
     let node = Node::start("");
-    let scope = ["--scope", "0xE:**", "--scope", "0xS:0x001", "--scope", "0xS:0x002:**"];
+    let scope = ["--read", "0xE:**", "--read", "0xS:0x001", "--read", "0xS:0x002:**"];
     let door = Door::open(&node, &scope);
     for (feed, missing) in [("0xE:0xS:0x001", "'0xS:0x001:**'"), ("0xE:0xR:a.mcom", "'0xR:a.mcom'")]
     {

@@ -19,7 +19,7 @@ impl Scene {
     }
 
     fn command(&self, home: &Home, line: &str) -> std::process::Command {
-        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--scope", it, "--write", it]).concat();
+        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--read", it, "--write", it]).concat();
         let mut command = home.command();
         command.args(line.replace('~', &self.node.url("")).split(' '));
         command.env("CMTP_TOKEN", self.node.grant(&home.did, &all));
@@ -61,7 +61,7 @@ impl Scene {
     /// Whether a readable message of the journal contains `text`.
     fn journal_has(&self, text: &str) -> bool {
         let data = self.node.data().to_str().unwrap();
-        !self.home.cmtp(["audit", "grep", data, &format!("--text={text}")]).stdout.is_empty()
+        !self.home.cmtp(["audit", "entries", data, &format!("--text={text}")]).stdout.is_empty()
     }
 }
 
@@ -275,7 +275,7 @@ fn the_node_reads_in_proportion_to_its_journal() {
             let lines = scene.home.file("lines");
             fs::write(&lines, "event\n".repeat(count)).unwrap();
             let mut publish =
-                scene.command(&scene.home, &format!("pub ~{channel} --lines --at-once 64"));
+                scene.command(&scene.home, &format!("pub ~{channel} --lines --concurrency 64"));
             assert!(
                 publish.stdin(fs::File::open(lines).unwrap()).output().unwrap().status.success()
             );

@@ -27,7 +27,7 @@ async fn next(events: &mut Events) -> u64 {
 async fn the_backlog_of_one_key_and_delayed_events_hold_up_no_others() {
     // [GRP-2] [GRP-4] [GRP-9]
     let mut node = Node::start("");
-    let caller = Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let caller = Caller::allowed(&node, &["--read", "0xE:**", "--write", "0xE:**"]);
     let channel = caller.channel();
     publish(&channel, Some("big"), 1_100).await;
     publish(&channel, Some("small"), 2).await;

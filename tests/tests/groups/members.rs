@@ -101,7 +101,7 @@ async fn a_job_is_killed_when_its_claim_is_lost() {
     scene.node.restart();
     // The member joins again, and then loses its token.
     let second = child(&scene).await;
-    assert!(scene.node.cmtpd(&["hangup", &scene.home.did]).status.success());
+    assert!(scene.node.cmtpd(&["revoke", &scene.home.did]).status.success());
     dies(second).await;
     assert_eq!(member.wait().await.code(), Some(1));
     assert!(read(&scene, "stderr").contains("token"), "{}", read(&scene, "stderr"));
@@ -170,7 +170,7 @@ async fn an_event_that_kills_its_member_becomes_a_dead_letter_and_its_neighbour_
     let job = format!(
         "if [ $(cat) = poison ]; then {LONG}; else until [ -e go ]; do sleep 0.05; done; fi"
     );
-    let arguments = ["--run", &job, "--tries", "2", "--at-once", "2", "--count", "2"];
+    let arguments = ["--run", &job, "--tries", "2", "--concurrency", "2", "--count", "2"];
     for _ in 0..2 {
         let mut member = Member::start(&scene, &arguments);
         child(&scene).await;
@@ -192,8 +192,18 @@ fn an_event_that_was_delivered_but_never_started_keeps_its_tries() {
     let scene = Scene::new();
     let orders = ["tea", "rice", "glass"];
     orders.iter().for_each(|order| drop(scene.says("pub", &[order])));
-    let one =
-        ["--group", "billing", "--run", "cat", "--tries", "1", "--at-once", "3", "--count", "1"];
+    let one = [
+        "--group",
+        "billing",
+        "--run",
+        "cat",
+        "--tries",
+        "1",
+        "--concurrency",
+        "3",
+        "--count",
+        "1",
+    ];
     for order in orders {
         let output = scene.run("sub", &one);
         assert_eq!(output.out(), order, "{output:?}");

@@ -35,7 +35,7 @@ async fn a_removed_group_stays_removed_and_can_be_recreated() {
         output.status.success() && output.err().contains("event 3 was not a dead letter"),
         "{output:?}"
     );
-    let caller = Caller::allowed(&scene.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let caller = Caller::allowed(&scene.node, &["--read", "0xE:**", "--write", "0xE:**"]);
     let mut member = Events::shared(caller.channel(), orders("0xE"), "billing", 1);
     member.next().await.unwrap();
     let output = scene.run("group remove", &["billing"]);

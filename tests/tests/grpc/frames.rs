@@ -100,7 +100,7 @@ fn only_a_real_health_check_is_a_read() {
     let server = Service::start(&mut script("frames.mjs"));
     let scene = Scene::new(server.port(), "");
     let mut read_only = scene.home.command();
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     let door = ApiDoor::spawn(read_only.args([
         "door",
         &scene.node.url(""),

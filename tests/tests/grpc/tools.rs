@@ -45,7 +45,7 @@ fn grpcurl_needs_no_protoset() {
     let error = stranger.err();
     assert!(error.contains("Unauthenticated") && error.contains("no credentials"), "{error}");
     let mut writes = scene.home.command();
-    writes.args(["audit", "grep", "--opcode", "0xSW"]).arg(scene.node.data());
+    writes.args(["audit", "entries", "--opcode", "0xSW"]).arg(scene.node.data());
     assert_eq!(stdout_of(&mut writes), "");
 }
 

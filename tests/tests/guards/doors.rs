@@ -31,7 +31,7 @@ fn memory(witness: &Witness, origin: &str) -> PathBuf {
 }
 
 fn echo(home: &Home, node: &Node) {
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     home.cmtp(["call", &node.url("0xS:echo"), "hi", "--token", &token]).succeeded();
 }
 
@@ -124,7 +124,7 @@ fn ask_as(host: &str, port: u16, path: &str) -> String {
 
 /// Sends echoes until the journal has started several new files, or one is rejected.
 fn fill(home: &Home, node: &Node) -> Output {
-    let (token, body) = (node.grant(&home.did, &["--scope", "0xS:echo"]), "x".repeat(60_000));
+    let (token, body) = (node.grant(&home.did, &["--read", "0xS:echo"]), "x".repeat(60_000));
     let call = || home.cmtp(["call", &node.url("0xS:echo"), "--data", &body, "--token", &token]);
     let mut calls = (0..CALLS).map(|_| call());
     calls.find(|output| !output.status.success()).unwrap_or_else(call)

@@ -46,7 +46,7 @@ async fn a_page_that_ends_among_hidden_keys_has_an_opaque_cursor() {
         batch(&scene, "0xSW:0x001:fired", (0..1000).map(|it| format!("{thousand}-{it}"))).await;
     }
     scene.write("0xSW:0x001:public", &[], "x").await;
-    let (guest, connection) = scene.connect("--scope 0xS:* --scope 0xS:0x001:public").await;
+    let (guest, connection) = scene.connect("--read 0xS:* --read 0xS:0x001:public").await;
     let first = json(&call(&connection, "0xS:0x001", &[LIST]).await);
     assert_eq!(first["keys"], json!([]));
     let cursor = first["next"].as_str().unwrap();
@@ -73,7 +73,7 @@ async fn groups_are_listed_in_pages_without_forbidden_ones() {
     assert_eq!((page["groups"].as_array().unwrap().len(), page["next"].is_string()), (1000, true));
     scene.set_policies(r#"forbid (principal, action, resource == Fqmn::"0xE:orders:g7");"#).await;
     let home = Home::new();
-    let token = scene.node.grant(&home.did, &words("--scope 0xE:orders"));
+    let token = scene.node.grant(&home.did, &words("--read 0xE:orders"));
     let output = home.cmtp(["group", "list", &scene.node.url("orders"), "--token", &token]);
     let listed = output.out();
     let listed = listed.lines().map(|line| line.split_once(':').unwrap().0);

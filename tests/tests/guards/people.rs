@@ -58,7 +58,7 @@ fn a_user_is_listed_audited_and_removed_with_all_personas() {
         "echo",
     ];
     assert_eq!(bob.cmtp(search).succeeded().out().matches("(corp/ada)").count(), 2);
-    let grep = ["audit", "grep", search[2], "--user", "corp/ada", "--target", "echo"];
+    let grep = ["audit", "entries", search[2], "--user", "corp/ada", "--target", "echo"];
     assert_eq!(bob.cmtp(grep).succeeded().out().matches("(corp/ada)").count(), 2);
     let proof = bob.cmtp(["verify", bob.file("proof").to_str().unwrap()]).succeeded().out();
     assert!(proof.contains("logged in as corp/bob"), "{proof}");
@@ -140,7 +140,7 @@ fn member_add_replaces_nobody_by_accident() {
 
 #[test]
 fn jobs_and_builds_do_not_inherit_secrets() {
-    let fixture = Fixture::with_grant("", &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let fixture = Fixture::with_grant("", &["--read", "0xE:**", "--write", "0xE:**"]);
     fixture.succeeds("pub", "jobs", &["one"]);
     let (home, seen) = (&fixture.home, fixture.home.file("seen"));
     let job = format!("env >>{}", seen.display());

@@ -50,7 +50,7 @@ async fn a_feed_has_the_scope_of_the_token_that_keeps_it_alive() {
         if next(&mut feed).await.is_none() {
             continue;
         }
-        let narrow = words("--scope 0xE:0xS:0x001 --scope 0xS:0x001 --scope 0xS:0x001:public");
+        let narrow = words("--read 0xE:0xS:0x001 --read 0xS:0x001 --read 0xS:0x001:public");
         connection
             .show(&Token::new(&scene.node.grant(&reader.did().to_string(), &narrow)).unwrap());
         assert!(connection.targets().await.unwrap().is_success());
@@ -141,7 +141,7 @@ async fn a_forbid_on_a_name_applies_in_any_letter_case() {
 async fn a_name_does_not_reveal_a_target_that_policies_deny() {
     // [POL-16]
     let scene = Scene::new("[names]\nplan = \"0xS:0x001:merger:acme\"").await;
-    let (wide, narrow) = (scene.connect(ALL).await, scene.connect("--scope 0xR:**").await);
+    let (wide, narrow) = (scene.connect(ALL).await, scene.connect("--read 0xR:**").await);
     let detail = async |caller| call(caller, "0xR:plan", &[]).await.detail().unwrap().to_owned();
     // The operator needs this target to widen the grant.
     assert_eq!(detail(&narrow.1).await, "the token does not cover 0xS:0x001:merger:acme");

@@ -20,7 +20,7 @@ impl Machine {
         fs::set_permissions(machine.path(""), fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir(machine.path("data")).unwrap();
         Node::start_in(&machine.path("data"), "", &[]).kill();
-        machine.run("door key add first --for shop --state state").succeeded();
+        machine.run("api-key add first --for shop --state state").succeeded();
         let owner = format!("{USER}:{USER}");
         stdout_of(
             Command::new("chown")
@@ -69,7 +69,7 @@ fn no_command_follows_a_planted_link() {
     let machine = Machine::new();
     for (link, target, command) in [
         ("data/online.keys.lock", "root/secret", "keys rotate"),
-        ("state/shop/api-keys.json", "root/new", "door key add second --for shop --state state"),
+        ("state/shop/api-keys.json", "root/new", "api-key add second --for shop --state state"),
         ("data/node.key.offline", "root/secret", "keys export-root exported --no-passphrase"),
         ("state/other", "root", "door policy --for other --state state"),
         ("state/backup", "root", "backup state/backup"),

@@ -19,7 +19,7 @@ pub(super) struct Scene {
 }
 
 pub(super) const ALL: &str =
-    "--scope 0xS:** --scope 0xE:** --scope 0xR:** --write 0xS:** --write 0xE:** --write 0xR:**";
+    "--read 0xS:** --read 0xE:** --read 0xR:** --write 0xS:** --write 0xE:** --write 0xR:**";
 
 impl Scene {
     pub(super) async fn new(config: &str) -> Self {

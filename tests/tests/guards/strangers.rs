@@ -104,7 +104,7 @@ async fn writes_of_a_few_strangers_do_not_block_writes_or_revocation() {
     // Idempotent operations still succeed.
     erase(&node, &written);
     let did = good(&home, &["id", "show"]);
-    let hung_up = node.cmtpd(&["hangup", &did]);
+    let hung_up = node.cmtpd(&["revoke", &did]);
     hung_up.succeeded();
     good(&home, &["login", &url, "--yes"]);
     good(&home, &["logout", &url]);

@@ -140,7 +140,7 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
     let node = Node::start("");
     let home = Home::new();
     // Use the current token key. Older tokens are invalid once it is replaced.
-    let token = || node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = || node.grant(&home.did, &["--read", "0xS:**"]);
     let call = |file: &str| {
         let (url, file) = (node.url("0xS:echo"), home.file(file));
         // A running node loads new keys shortly after they are created.
@@ -233,7 +233,7 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     let home = Home::new();
     let call = || {
         let (url, file) = (node.url("0xS:echo"), home.file("saved.cmtp"));
-        let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**"]);
         let arguments = ["call", &url, "--token", &token, "--pin", &node.did, "--data", "hello"];
         let output = home.cmtp(arguments.into_iter().chain(["--save", file.to_str().unwrap()]));
         // A token from a moment ago may be signed by a key that was just replaced.

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fs;
 
 use cmtp_tests::cluster::succeeds;
+use cmtp_tests::load::decrypted_messages;
 use cmtp_tests::{Home, Node, stdout_of};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
@@ -23,7 +24,7 @@ fn the_result_is_not_stored_and_attributes_can_be_erased() {
     let proof = claims_of(&result)["signature"]["signature"][0]["A"].as_str().unwrap().to_owned();
     let is_journalled = |text: &str| {
         let mut grep = home.command();
-        !stdout_of(grep.args(["audit", "grep"]).arg(node.data()).arg(format!("--text={text}")))
+        !stdout_of(grep.args(["audit", "entries"]).arg(node.data()).arg(format!("--text={text}")))
             .is_empty()
     };
     for secret in [&token, &proof[..40], &result[200..240], &result[result.len() - 40..]] {
@@ -89,9 +90,7 @@ fn links(server: &Server, more: &str) -> Vec<String> {
 
 /// Returns each decrypted message of a stopped node, each row of its index, and each line of its log.
 fn traces(node: &Node) -> Vec<Vec<u8>> {
-    let entries = succeeds(node, &["journal", "list"]).lines().count();
-    let export = |index: usize| node.cmtpd(&["journal", "export", &index.to_string()]).stdout;
-    let mut traces: Vec<_> = (0..entries).map(export).collect();
+    let mut traces = decrypted_messages(node);
     let copy = tempfile::NamedTempFile::new().unwrap();
     fs::copy(node.data().join("index"), &copy).unwrap();
     let database = Database::open(&copy).unwrap();

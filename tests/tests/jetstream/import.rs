@@ -170,7 +170,7 @@ async fn all_acknowledged(shop: &Shop) {
 async fn sigterm_finishes_the_messages_in_flight() {
     let (node, shop, _) = scene().await;
     send(&shop, "shop.paid", 1..=300).await;
-    let (running, mut events) = (import(&shop, &node, &["--at-once", "16"]), paid(&node));
+    let (running, mut events) = (import(&shop, &node, &["--concurrency", "16"]), paid(&node));
     next_event(&mut events).await;
     running.terminate().await;
     let marker = super::connect(&node).call(super::write("0xEW:paid", "end")).await.unwrap();

@@ -316,4 +316,4 @@ impl Scene {
 }
 
 const ALL: &[&str] =
-    &["--scope", "0xS:**", "--scope", "0xE:**", "--write", "0xS:**", "--write", "0xE:**"];
+    &["--read", "0xS:**", "--read", "0xE:**", "--write", "0xS:**", "--write", "0xE:**"];

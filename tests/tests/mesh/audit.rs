@@ -113,7 +113,7 @@ async fn both_journals_are_sound_and_agree() {
     assert_eq!(reversed.json["directions"][1], compared.json["directions"][0]);
 
     let data = mesh.bank.data().to_str().unwrap();
-    let rows = mesh.cmtp(&["audit", "grep", data, "--peer", "shop", "--opcode", "0xEW"]).stdout;
+    let rows = mesh.cmtp(&["audit", "entries", data, "--peer", "shop", "--opcode", "0xEW"]).stdout;
     assert!(String::from_utf8_lossy(&rows).ends_with("@shop 0xEW:news\n"), "{rows:?}");
 }
 
@@ -177,7 +177,7 @@ async fn compare_names_the_call_that_one_journal_lacks() {
     // The bank continues from its copy, and reuses the index of the payment.
     let config = fs::read_to_string(old_bank.join("cmtpd.toml")).unwrap();
     let other_bank = Node::start_in(&old_bank, &config, &[]);
-    let token = other_bank.grant(&mesh.ada.did, &["--scope", "0xS:**"]);
+    let token = other_bank.grant(&mesh.ada.did, &["--read", "0xS:**"]);
     until("the other bank has passed that index", async || {
         let url = other_bank.url("0xS:echo");
         Home::cmtp(&mesh.ada, ["call", &url, "--token", &token]);

@@ -221,9 +221,9 @@ async fn curl_reaches_a_peer_through_the_door() {
     ada(&mesh, "name register @bank/clock.mcom 0xS:time", 0);
     let mut command = mesh.ada.command();
     command.args(["door", &mesh.shop.url(""), "--token", &mesh.token]);
-    command.args("--write @bank/0xS:pay --write 0xS:0x001:** --scope @bank/0xS:echo".split(' '));
-    command.args(["--scope", "@bank/0xR:clock.mcom", "--scope", "0xS:time"]);
-    command.args(["--scope", "@bank/0xE:0xS:0x001"]);
+    command.args("--write @bank/0xS:pay --write 0xS:0x001:** --read @bank/0xS:echo".split(' '));
+    command.args(["--read", "@bank/0xR:clock.mcom", "--read", "0xS:time"]);
+    command.args(["--read", "@bank/0xE:0xS:0x001"]);
     let door = ApiDoor::shared(&mut command, mesh.ada.file("proofs"));
     let curl = |path: &str, options: &[&str]| {
         let mut command = Command::new("curl");

@@ -13,7 +13,7 @@ use cmtp_tests::{Node, until};
 use tokio::task::block_in_place;
 
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n";
-const FORWARDING: &[&str] = &["--scope", "0xP:**", "--write", "0xP:**"];
+const FORWARDING: &[&str] = &["--read", "0xP:**", "--write", "0xP:**"];
 
 /// Gives the node `shop` every right in the data directory of `bank`.
 fn serve(bank: &Node, shop: &str) {
@@ -64,7 +64,8 @@ async fn a_write_stands_once_when_the_server_fails_over() {
     // [MSH-16] [MSH-22] [CLU-25]
     let (shop, mut bank) = (Node::start(""), Cluster::single_node(CONFIG, None));
     serve(&bank[1], &shop.did);
-    let is_noted = async || succeeds(&bank[1], &["journal", "list"]).contains(" peers ");
+    let is_noted =
+        async || cmtp_tests::load::entries(&bank[1]).iter().any(|it| it["type"] == "peers");
     until("the single node has its peer", is_noted).await;
     block_in_place(|| {
         bank.init();

@@ -77,7 +77,7 @@ async fn a_forwarder_checks_the_head_first_and_stores_no_large_body_that_it_reje
         assert_eq!((answer.status().0, answer.refused_at()), (status, Some(step)));
     }
     let data = mesh.shop.data().to_str().unwrap();
-    assert!(mesh.ada.cmtp(["audit", "grep", data, "--text", "unwanted"]).stdout.is_empty());
+    assert!(mesh.ada.cmtp(["audit", "entries", data, "--text", "unwanted"]).stdout.is_empty());
     mesh.ada.cmtp(["audit", "verify", data, "--pin", &mesh.shop.did]).succeeded();
 }
 

@@ -138,7 +138,7 @@ async fn services_learn_the_peer_and_other_routes_reject_it() {
     let forged = format!("cmtp-peer: {}", ada.did);
     let forward =
         |target: &str| ada.cmtp(["call", &shop.url(&format!("@bank/{target}")), "-H", &forged]);
-    let token = bank.grant(&ada.did, &["--scope", "0xS:**"]);
+    let token = bank.grant(&ada.did, &["--read", "0xS:**"]);
     let direct = |target: &str| {
         ada.cmtp(["call", &bank.url(target), "-H", &forged, "--token", &token, "--pin", &bank.did])
     };

@@ -219,7 +219,8 @@ async fn an_erased_rejection_still_claims_its_id() {
 
     // The bank rejects the write, and the shop crashes before it learns that.
     mesh.relay.set(Flow::ToServer);
-    let is_rejected = async || succeeds(&mesh.bank, &["journal", "list"]).contains(&id);
+    let is_rejected =
+        async || cmtp_tests::load::entries(&mesh.bank).iter().any(|it| it["message_id"] == id);
     tokio::select! {
         answer = mesh.channel.send_once(&write) => panic!("{answer:?}"),
         () = until("the bank has rejected the write", is_rejected) => {}
@@ -243,7 +244,7 @@ async fn a_backup_has_the_peers() {
     let (node, other) = (Node::start(""), Home::new());
     // A backup must not mistake this directory for that of a journal.
     write_peer(node.data(), "journal", &other.did, "", PERMIT_ALL);
-    let is_noted = async || succeeds(&node, &["journal", "list"]).contains(" peers ");
+    let is_noted = async || cmtp_tests::load::entries(&node).iter().any(|it| it["type"] == "peers");
     until("the peer is journalled", is_noted).await;
 
     fs::create_dir_all(node.data().join("peer-logs")).unwrap();

@@ -67,7 +67,7 @@ async fn saved_response_shows_its_signer() {
     let scene = Scene::new("", &route("demo", "demo", "bus-auth = \"signature\"")).await;
     let _service = start(&scene, "demo", actor()).await;
     let home = Home::new();
-    let token = scene.node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&home.did, &["--read", "0xS:**"]);
     let (url, file) = (scene.node.url("0xS:demo"), home.file("answer.cmtp"));
     let file = file.to_str().unwrap();
     let output = tokio::task::block_in_place(|| {

@@ -32,7 +32,7 @@ impl Scene {
         let server = NatsServer::start();
         let node = Node::start(&format!("bus = \"nats={}\"\n{CONFIG}", server.url));
         let home = Home::new();
-        let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+        let token = node.grant(&home.did, &["--read", "0xS:**"]);
         Self { server, node, home, token }
     }
 

@@ -168,7 +168,7 @@ fn a_duplex_proof_shows_each_side_under_its_own_name() {
 
 #[test]
 fn a_body_that_the_node_did_not_read_is_not_shown_as_absent() {
-    let fixture = Fixture::with_grant("", &["--scope", "0xS:echo"]);
+    let fixture = Fixture::with_grant("", &["--read", "0xS:echo"]);
     let file = fixture.home.file("rejected.cmtp");
     let arguments = ["--data", "120 CHF", "--save", file.to_str().unwrap()];
     fixture.call("0xSW:0x001:pay", &arguments).exited(1);
@@ -187,7 +187,7 @@ async fn forwarded_and_cluster_proofs_get_the_verdict_of_cmtp_verify() {
         mesh.cmtp(&["call", &url, "--data", "120 CHF", "--save", file]).succeeded();
     }
     let cluster = Cluster::start("[log]\ninterval-ms = 100\n", 3);
-    let scopes = ["--scope", "0xS:**", "--scope", "0xI:**", "--write", "0xS:**"];
+    let scopes = ["--read", "0xS:**", "--read", "0xI:**", "--write", "0xS:**"];
     let token = cluster.any().grant(&mesh.ada.did, &scopes);
     let mut call = mesh.ada.command();
     call.args(["call", &cluster.url("0xSW:0x001:color"), "--token", &token, "--data", "blue"]);

@@ -35,7 +35,7 @@ fn witnessed(site: &Site, policy: &Path) -> (Fixture, Witness) {
 fn call_witnessed(fixture: &Fixture, policy: &Path, options: &[&str]) -> Output {
     fixture.call(
         "0xS:echo",
-        &[&["--receipt", "witnessed", "--policy", path(policy)], options].concat(),
+        &[&["--receipt", "witnessed", "--witnesses", path(policy)], options].concat(),
     )
 }
 
@@ -62,7 +62,8 @@ fn a_witness_cosigns_a_new_log_only_if_it_loses_nothing_or_is_accepted() {
         // The new log grows beyond the size that the witness knows.
         (0..3).for_each(|_| drop(save(&fixture, "filler")));
         call_witnessed(&fixture, &policy, &["--timeout", "2"]).exited(4);
-        let output = audit(&Home::empty(), &fixture.node, &["--policy", path(&policy), "--json"]);
+        let output =
+            audit(&Home::empty(), &fixture.node, &["--witnesses", path(&policy), "--json"]);
         assert!(output.exited(4).out().contains("not a quorum"));
         origins.push(output.json()["log"].as_str().unwrap().to_owned());
     }
@@ -73,7 +74,7 @@ fn a_witness_cosigns_a_new_log_only_if_it_loses_nothing_or_is_accepted() {
     fixture.home.cmtp(["audit", "export", path(fixture.node.data()), path(&archive)]).succeeded();
     fs::remove_dir_all(archive.join("log")).unwrap();
     copy(&backup.join("log"), &archive.join("log"));
-    let options = ["--pin", &fixture.node.did, "--policy", path(&policy)];
+    let options = ["--pin", &fixture.node.did, "--witnesses", path(&policy)];
     let output = Home::empty().cmtp([&["audit", "verify", path(&archive)], &options[..]].concat());
     assert!(output.exited(4).both().contains("no witness has cosigned the restore"));
 
@@ -94,7 +95,7 @@ fn prove_does_not_discard_cosignatures() {
     witness.kill();
     save(&fixture, "later");
     prove(&fixture, &file).succeeded();
-    fixture.home.cmtp(["verify", path(&file), "--policy", path(&policy)]).succeeded();
+    fixture.home.cmtp(["verify", path(&file), "--witnesses", path(&policy)]).succeeded();
 }
 
 #[test]

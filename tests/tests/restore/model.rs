@@ -55,7 +55,7 @@ impl Model {
 
     /// Sends a new write, which must succeed, and then every earlier one again.
     async fn write(&mut self) {
-        let grant = ["--scope", "0xS:**", "--write", "0xS:**"];
+        let grant = ["--read", "0xS:**", "--write", "0xS:**"];
         let token = Some(self.node.grant(&self.identity.did().to_string(), &grant));
         let client =
             Client::new(ClientConfig { token, ..ClientConfig::new(Arc::clone(&self.identity)) });

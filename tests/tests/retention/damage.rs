@@ -54,7 +54,7 @@ impl Damaged {
         (6..14).for_each(|number| call(&scene, number));
         scene.at(3);
         let home = Home::new();
-        let token = scene.cmtpd(&format!("grant --to {} --scope 0xS:echo", home.did));
+        let token = scene.cmtpd(&format!("grant --to {} --read 0xS:echo", home.did));
         scene.cmtpd(&format!("revoke {}", home.did));
         let keys = files(&scene.journal(), &["keys"]).into_iter();
         let keys = Vec::from_iter(keys.map(|it| (fs::read(&it).unwrap(), it)));

@@ -93,7 +93,7 @@ async fn a_delay_keeps_its_length_when_the_clock_was_ahead() {
     }
     scene.at(0);
     for _ in 0..2 {
-        let caller = Caller::allowed(&scene.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+        let caller = Caller::allowed(&scene.node, &["--read", "0xE:**", "--write", "0xE:**"]);
         let orders = Fqmn::parse("0xE:orders").unwrap();
         let mut events = Events::shared(caller.channel(), orders, "billing", 3);
         assert_eq!(events.next().await.unwrap().unwrap().sequence(), 3);

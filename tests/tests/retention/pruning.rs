@@ -258,7 +258,7 @@ async fn the_log_proves_an_entry_until_log_age() {
     let [early, late] = ["early", "late"].map(|it| scene.save(it));
     let absent = Home::new();
     let call_of_absent = |scene: &Scene| {
-        let token = scene.cmtpd(&format!("grant --to {} --scope 0xS:**", absent.did));
+        let token = scene.cmtpd(&format!("grant --to {} --read 0xS:**", absent.did));
         scene.clock.cmtp(&absent, &["call", &scene.node.url("0xS:echo"), "--token", &token])
     };
     call_of_absent(&scene).succeeded();

@@ -135,7 +135,7 @@ impl Scene {
         let server = NatsServer::start();
         let node = Node::start(&format!("bus = \"nats={}\"\n{ROUTES}", server.url));
         let home = Home::new();
-        let all = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
+        let all = ["--read", "0xS:**", "--read", "0xR:**", "--write", "0xS:**"];
         let token = node.grant(&home.did, &all);
         let client = async_nats::connect(&server.url).await.unwrap();
         let requests = client.subscribe("orders").await.unwrap();
@@ -268,7 +268,7 @@ async fn documented_services_greet_the_caller() {
         let route = "[[route]]\ntarget = \"0xS:greet\"\nto = \"nats:greeter.hello\"";
         let node = Node::start(&format!("bus = \"nats={}\"\n{route}", server.url));
         let _greeter = start(&packages, &server, &node);
-        let token = node.grant(&home.did, &["--scope", "0xS:greet"]);
+        let token = node.grant(&home.did, &["--read", "0xS:greet"]);
         let output = home.cmtp(["call", &node.url("0xS:greet"), "--token", &token, "--data", "x"]);
         assert_eq!(output.succeeded().out(), format!("Hello, {}!", home.did));
 

@@ -132,7 +132,7 @@ fn a_statement_has_the_method_the_query_and_the_headers_of_every_http_call() {
     };
     let (proof, token) = (
         shop.path("it.cmtp"),
-        shop.node.grant(&shop.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]),
+        shop.node.grant(&shop.home.did, &["--read", "0xS:**", "--write", "0xS:**"]),
     );
     let url = shop.node.url("0xSW:shop:accounts:7?simulate=1");
     shop.home.cmtp(["call", &url, "-X", "DELETE", "--token", &token, "--save", &proof]).succeeded();

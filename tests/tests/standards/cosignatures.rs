@@ -13,7 +13,7 @@ fn cosigned_order(shop: &Shop, policy: &str) -> Vec<u8> {
     let bare = fs::read(&proof).unwrap();
     until("the witness has cosigned", || {
         shop.at_node("prove", &proof, &[]).succeeded();
-        shop.verify(&proof, &["--policy", policy]).status.success().then_some(())
+        shop.verify(&proof, &["--witnesses", policy]).status.success().then_some(())
     });
     bare
 }
@@ -24,7 +24,7 @@ fn assert_witnessed(shop: &Shop, bare: &[u8], policy: &str) {
     fs::write(&proof, bare).unwrap();
     shop.at_node("prove", &proof, &[]).succeeded();
     assert_has(
-        &shop.verify(&proof, &["--policy", policy]).succeeded().out(),
+        &shop.verify(&proof, &["--witnesses", policy]).succeeded().out(),
         &["cosigned by notary"],
     );
 }
@@ -36,7 +36,7 @@ fn they_outlast_their_witness_a_restart_and_a_restore() {
     witness.kill();
     let later = shop.order(&shop.door(&[]));
     shop.at_node("prove", &later, &[]).succeeded();
-    shop.verify(&later, &["--policy", &policy]).exited(5);
+    shop.verify(&later, &["--witnesses", &policy]).exited(5);
     assert_witnessed(&shop, &bare, &policy);
 
     shop.node.kill();
@@ -71,10 +71,10 @@ fn a_node_cannot_replace_them_with_those_of_a_namesake() {
     fs::write(&other_policy, format!("witness notary {}\nquorum notary\n", namesake.key)).unwrap();
     cosigned_order(&shop, &other_policy);
     assert_has(&shop.at_node("prove", &proof, &[]).succeeded().err(), &["is unchanged"]);
-    shop.verify(&proof, &["--policy", &policy]).succeeded();
+    shop.verify(&proof, &["--witnesses", &policy]).succeeded();
 
     shop.declare_stolen();
     assert_has(&shop.at_node("prove", &proof, &[]).succeeded().err(), &["again.cmtp.old"]);
-    let old = shop.verify(&format!("{proof}.old"), &["--policy", &policy]);
+    let old = shop.verify(&format!("{proof}.old"), &["--witnesses", &policy]);
     assert_has(&old.exited(5).out(), &["cosigned by notary"]);
 }

@@ -23,11 +23,11 @@ fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
     let backup = shop.path("backup");
     shop.node.cmtpd(&["backup", &backup]).succeeded();
 
-    let door = shop.door(&["--tsa", &shop.authority.url(), "--policy", &policy]);
+    let door = shop.door(&["--tsa", &shop.authority.url(), "--witnesses", &policy]);
     let proof = shop.order(&door);
     wait_for_file(&format!("{proof}.stamp"));
     until("the proof is witnessed", || {
-        shop.verify(&proof, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&proof, &["--witnesses", &policy]).status.success().then_some(())
     });
     drop(door);
     let unstamped = shop.order(&shop.door(&[]));
@@ -46,7 +46,7 @@ fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
         court.cmtp([&trusted, options].concat())
     };
     assert_has(&verify(&proof, &[]).exited(5).out(), &["nothing proves that the seal is older"]);
-    let mut options = vec!["--tsa-roots", &roots, "--policy", &policy];
+    let mut options = vec!["--tsa-roots", &roots, "--witnesses", &policy];
     let both_times =
         ["it existed by 20", "before the key that sealed it was declared stolen at 20"];
     assert_has(

@@ -78,12 +78,12 @@ fn stamps_count_towards_keep_max_and_go_with_their_proofs() {
 fn a_proof_gets_its_cosignature_or_a_warning() {
     let (shop, mut witness, policy) = Shop::witnessed(|_| String::new());
     let is_witnessed =
-        |proof: &str| shop.verify(proof, &["--policy", &policy]).status.success().then_some(());
+        |proof: &str| shop.verify(proof, &["--witnesses", &policy]).status.success().then_some(());
     let time_of = |proof: &str| fs::metadata(proof).unwrap().modified().unwrap();
     let earlier = shop.order(&shop.door(&[]));
     // The next door restores the proofs of the one that was killed.
     let written = time_of(&earlier);
-    let mut door = shop.door(&["--policy", &policy]);
+    let mut door = shop.door(&["--witnesses", &policy]);
     until("an earlier proof is witnessed", || is_witnessed(&earlier));
     assert_eq!(time_of(&earlier), written);
 
@@ -91,7 +91,7 @@ fn a_proof_gets_its_cosignature_or_a_warning() {
     let late = shop.order(&door);
     wait_for_log(&door, "overdue: the proof of");
     assert_has(&door.log(), &["witnesses have not cosigned"]);
-    assert_has(&shop.verify(&late, &["--policy", &policy]).exited(5).out(), &["(R1)"]);
+    assert_has(&shop.verify(&late, &["--witnesses", &policy]).exited(5).out(), &["(R1)"]);
     witness.restart();
     until("the proof is witnessed", || is_witnessed(&late));
 
@@ -107,12 +107,12 @@ fn a_shared_door_serves_witnessed_proofs() {
     let (shop, _witness, policy) = Shop::witnessed(|_| String::new());
     let state = DoorState::new("shop");
     let key = state.add_key("ada", &[]);
-    let door = state.start_process(&shop.node, &["--plain", "--policy", &policy]);
+    let door = state.start_process(&shop.node, &["--plain", "--witnesses", &policy]);
     let get = |path: &str| Call::new(&format!("GET {path}")).header("x-api-key", &key).to(&door);
     let (link, file) = (get("/").header("cmtp-proof").to_owned(), shop.path("download.cmtp"));
     until("the download is witnessed", || {
         fs::write(&file, get(&link).body).unwrap();
-        shop.verify(&file, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&file, &["--witnesses", &policy]).status.success().then_some(())
     });
     let rejection = get(&format!("{link}?format=asice"));
     assert!(rejection.status() == 501 && rejection.text().contains("cmtp export"), "{rejection}");
@@ -146,17 +146,17 @@ fn after_a_declared_theft_a_door_uses_the_proof_under_the_mark() {
     door.stop();
     until("the witness has cosigned", || {
         shop.at_node("prove", &proved, &[]).succeeded();
-        shop.verify(&proved, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&proved, &["--witnesses", &policy]).status.success().then_some(())
     });
     shop.declare_stolen();
     shop.at_node("prove", &proved, &[]).succeeded();
     shop.verify(&proof, &[]).exited(5);
 
-    let _door = shop.door(&["--policy", &policy, "--export", "0xS:shop:**"]);
+    let _door = shop.door(&["--witnesses", &policy, "--export", "0xS:shop:**"]);
     for file in [proof, proved] {
         wait_for_file(&format!("{file}.asice"));
         until("it is authentic", || {
-            shop.verify(&file, &["--policy", &policy]).status.success().then_some(())
+            shop.verify(&file, &["--witnesses", &policy]).status.success().then_some(())
         });
     }
 }

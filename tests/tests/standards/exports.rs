@@ -179,7 +179,7 @@ fn the_journal_gets_no_copy_of_an_exported_exchange() {
     let before = [count("two pounds"), count("in-toto")];
     shop.export(&proof, "sigstore", "order").succeeded();
     assert_eq!((before, [count("two pounds"), count("in-toto")]), ([1, 0], [1, 0]));
-    let token = shop.node.grant(&shop.home.did, &["--scope", "0xS:echo"]);
+    let token = shop.node.grant(&shop.home.did, &["--read", "0xS:echo"]);
     let (url, data_file) = (shop.node.url(r#"0xI:log:proof:["asice"]"#), format!("@{proof}"));
     let rejected = shop.home.cmtp([
         "call",
@@ -206,7 +206,7 @@ fn a_user_of_the_listener_gets_each_format_from_the_link() {
     let tables = |it: &Authority| listener + &it.timestamp_table() + &it.export_table("bank");
     let (shop, _witness, policy) = Shop::witnessed(tables);
     let [ada, bob] = ["ada", "bob"]
-        .map(|it| shop.node.cmtpd(&["door", "key", "add", it, "--for", "shop"]).succeeded().out());
+        .map(|it| shop.node.cmtpd(&["api-key", "add", it, "--for", "shop"]).succeeded().out());
     let door = ApiDoor::in_node(&shop.node, port, shop.home.file(""));
 
     let get = |key: &str, path: &str| {
@@ -237,7 +237,7 @@ fn a_user_of_the_listener_gets_each_format_from_the_link() {
     download("", "menu.cmtp");
     shop.verify(
         &shop.path("menu.cmtp"),
-        &["--policy", &policy, "--tsa-roots", &shop.authority.file("root.pem")],
+        &["--witnesses", &policy, "--tsa-roots", &shop.authority.file("root.pem")],
     )
     .succeeded();
 
@@ -253,7 +253,7 @@ fn a_caller_gets_no_signature_on_a_document_of_their_own() {
     // [EXP-6]
     let shop = Shop::new(|it| it.export_table("bank"));
     let (token, echoed) =
-        (shop.node.grant(&shop.home.did, &["--scope", "0xS:echo"]), shop.path("echo.cmtp"));
+        (shop.node.grant(&shop.home.did, &["--read", "0xS:echo"]), shop.path("echo.cmtp"));
     let call = ["call", &shop.node.url("0xS:echo"), "--token", &token, "--save", &echoed];
     shop.home
         .cmtp(

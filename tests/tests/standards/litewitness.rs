@@ -176,14 +176,26 @@ fn start_node(site: &Site, witness: &Litewitness) -> Fixture {
 fn call_witnessed(fixture: &Fixture, policy: &str, name: &str) -> PathBuf {
     let proof = fixture.home.file(name);
     let path = proof.to_str().unwrap();
-    fixture.succeeds("call", ECHO, &["--receipt", "witnessed", "--policy", policy, "--save", path]);
+    fixture.succeeds(
+        "call",
+        ECHO,
+        &["--receipt", "witnessed", "--witnesses", policy, "--save", path],
+    );
     proof
 }
 
 fn verify(fixture: &Fixture, proof: &Path, policy: &str) -> Output {
     let proof = proof.to_str().unwrap();
-    fixture.home.cmtp(["verify", proof, "--pin", &fixture.node.did, "--policy", policy, "--json"])
+    fixture.home.cmtp([
+        "verify",
+        proof,
+        "--pin",
+        &fixture.node.did,
+        "--witnesses",
+        policy,
+        "--json",
+    ])
 }
 
 const ECHO: &str = "0xS:echo";
-const GRANT: [&str; 2] = ["--scope", ECHO];
+const GRANT: [&str; 2] = ["--read", ECHO];

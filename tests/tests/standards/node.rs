@@ -102,7 +102,7 @@ fn each_leader_of_a_cluster_stamps_and_exports() {
     let (authority, home) = (Authority::start(), Home::new());
     let cluster =
         Cluster::start(&(authority.timestamp_table() + &authority.export_table("bank")), 3);
-    let token = cluster.any().grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = cluster.any().grant(&home.did, &["--read", "0xS:echo"]);
     let [proof, output] = ["echo.cmtp", "echo.asice"].map(|it| home.file(it).display().to_string());
     home.cmtp(["call", &cluster.url("0xS:echo"), "--token", &token, "--save", &proof]).succeeded();
     cluster.command(&["cluster", "transfer"]);
@@ -127,7 +127,7 @@ fn the_first_timestamp_outlasts_the_member_that_got_it() {
     // [TSP-10]
     let (authority, home) = (Authority::start(), Home::new());
     let mut cluster = Cluster::start(&authority.timestamp_table(), 3);
-    let token = cluster.any().grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = cluster.any().grant(&home.did, &["--read", "0xS:echo"]);
     let [first, second] =
         ["first.cmtp", "second.cmtp"].map(|it| home.file(it).display().to_string());
     home.cmtp(["call", &cluster.url("0xS:echo"), "--token", &token, "--save", &first]).succeeded();

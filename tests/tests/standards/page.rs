@@ -22,7 +22,7 @@ fn the_page_checks_timestamps_witnesses_and_a_declared_theft() {
     shop.stamp(&[&old]).succeeded();
     until("the witness has cosigned", || {
         shop.at_node("prove", &proof, &[]).succeeded();
-        shop.verify(&proof, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&proof, &["--witnesses", &policy]).status.success().then_some(())
     });
 
     // A later entry puts the mark of the theft above the checkpoint in `proof`.

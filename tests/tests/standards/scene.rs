@@ -77,7 +77,7 @@ impl Shop {
 
     /// Runs `cmtp COMMAND FILE URL`, with a token that has nothing in its scope that matters here.
     pub fn at_node(&self, command: &str, file: &str, options: &[&str]) -> Output {
-        let token = self.node.grant(&self.home.did, &["--scope", "0xS:echo"]);
+        let token = self.node.grant(&self.home.did, &["--read", "0xS:echo"]);
         self.home.cmtp([&[command, file, &self.node.url(""), "--token", &token], options].concat())
     }
 
@@ -151,7 +151,7 @@ impl Shop {
     pub fn declare_stolen(&self) {
         self.node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
         until("the node uses the new keys", || {
-            let token = self.node.grant(&self.home.did, &["--scope", "0xS:echo"]);
+            let token = self.node.grant(&self.home.did, &["--read", "0xS:echo"]);
             self.home
                 .cmtp(["call", &self.node.url("0xS:echo"), "--token", &token])
                 .status

@@ -31,11 +31,11 @@ fn each_threat_gets_the_verdict_that_the_manual_promises() {
     // An unmodified `cmtpd` declares a theft no earlier than two seconds after its last entry.
     std::thread::sleep(std::time::Duration::from_secs(3));
     let bare = shop.order(&shop.door(&["--keep", &shop.path("bare")]));
-    let door = shop.door(&["--tsa", &shop.authority.url(), "--policy", &policy]);
+    let door = shop.door(&["--tsa", &shop.authority.url(), "--witnesses", &policy]);
     let proof = shop.order(&door);
     wait_for_file(&format!("{proof}.stamp"));
     until("it is witnessed", || {
-        shop.verify(&proof, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&proof, &["--witnesses", &policy]).status.success().then_some(())
     });
     drop(door);
     let export = shop.path("order.asice");
@@ -171,7 +171,7 @@ fn each_threat_gets_the_verdict_that_the_manual_promises() {
     // A reader who relies on their known nodes accepts no other.
     let other = Shop::new(|_| String::new());
     let reader = Home::new();
-    let token = other.node.grant(&reader.did, &["--scope", "0xS:echo"]);
+    let token = other.node.grant(&reader.did, &["--read", "0xS:echo"]);
     reader.cmtp(["call", &other.node.url("0xS:echo"), "--token", &token]).succeeded();
     reader.cmtp(["verify", &export, "--export-roots", &roots]).exited(5);
 

@@ -148,10 +148,10 @@ fn torchwood_accepts_a_witnessed_tlog_proof_and_rejects_a_changed_byte() {
     let log = site.log_key(0);
     witness.register(&log);
     let (shop, policy) = (Shop::at(site, &[], |_| witness.table()), witness.write_policy(&[&log]));
-    let door = shop.door(&["--policy", &policy]);
+    let door = shop.door(&["--witnesses", &policy]);
     let (proof, file) = (shop.order(&door), shop.path("order.tlog-proof"));
     until("the proof is witnessed", || {
-        shop.verify(&proof, &["--policy", &policy]).status.success().then_some(())
+        shop.verify(&proof, &["--witnesses", &policy]).status.success().then_some(())
     });
     shop.home.cmtp(["export", &proof, "--format", "tlog-proof", "-o", &file]).succeeded();
     run("tlogcheck", &[&policy, &file]).succeeded();

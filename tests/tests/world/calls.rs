@@ -143,7 +143,7 @@ fn write_meant_for_a_service_is_not_stored() {
 fn cut_stream_is_reported() {
     // [QUI-26]
     let mut fixture = start("");
-    let short = fixture.node.grant(&fixture.home.did, &["--scope", "0xS:**", "--ttl", "10s"]);
+    let short = fixture.node.grant(&fixture.home.did, &["--read", "0xS:**", "--ttl", "10s"]);
     let long = std::mem::replace(&mut fixture.token, short);
     let (exit, out, said) = call(&fixture, "0xS:time:ticks", &["1000", "100"]);
     assert!(exit == 6 && out.ends_with("Z\n"), "{exit}: {said}");

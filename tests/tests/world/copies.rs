@@ -36,7 +36,7 @@ struct Person {
 impl Person {
     fn new(node: &Node) -> Self {
         let home = Home::new();
-        let grant = ["--scope", "0xS:**", "--write", "0xS:**", "--scope", "0xI:**"];
+        let grant = ["--read", "0xS:**", "--write", "0xS:**", "--read", "0xI:**"];
         Self { token: node.grant(&home.did, &grant), home }
     }
 
@@ -260,7 +260,7 @@ fn restored_backup_is_announced_once() {
     let url = restored.url("");
     let login = person.home.cmtp(["login", &url, "--yes"]);
     login.succeeded();
-    let hangup = restored.cmtpd(&["hangup", &person.home.did]);
+    let hangup = restored.cmtpd(&["revoke", &person.home.did]);
     hangup.succeeded();
     // Restoring the same backup again starts a different log, so callers see no split view. A log
     // is identified by the second in which it starts.

@@ -12,7 +12,7 @@ fn key_is_fetched_once_and_a_later_change_is_an_error() {
         (Node::start(""), Node::start(""), Website::start(), Home::new());
     let did = site.did();
     let call = |node: &Node, file: &str, code| {
-        let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+        let token = node.grant(&home.did, &["--read", "0xS:echo"]);
         let url = node.url("0xS:echo");
         site.cmtp(&home, &format!("call {url} --token {token} --pin {did} --save {file}"), code)
     };

@@ -38,7 +38,7 @@ fn an_empty_variable_counts_as_unset() {
 #[test]
 fn command_exits_on_sighup_unless_it_runs_under_nohup() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--read", "0xE:**"]);
     for (trap, code) in [("--default-signal=HUP", 129), ("--ignore-signal=HUP", 143)] {
         let mut watch = Command::new("env");
         watch.arg(trap).arg(binary("cmtp")).args(["watch", &node.url("0x001"), "--token", &token]);
@@ -57,7 +57,7 @@ fn command_exits_on_sighup_unless_it_runs_under_nohup() {
 #[tokio::test]
 async fn sigterm_stops_a_command_that_is_blocked_on_a_full_pipe() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let token = node.grant(&home.did, &["--read", "0xE:**", "--write", "0xE:**"]);
     let event = home.file("event");
     fs::write(&event, "x".repeat(1 << 20)).unwrap();
     let cmtp = |command: &str| {

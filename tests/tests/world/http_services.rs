@@ -159,8 +159,9 @@ fn service_with_an_api_key_is_called_with_every_method() {
     let output = fixture.call("0xS:orders:7", &["word"]);
     assert!(output.err().contains("takes no arguments"), "{output:?}");
     // The key is not in the journal either, although the configuration is.
-    let listed = fixture.node.cmtpd(&["journal", "list", "--json"]);
-    assert!(listed.status.success() && !listed.out().contains("shop-secret-key"));
+    let records = cmtp_tests::load::pieces(&fixture.node);
+    let mut contents = records.iter().filter_map(|it| it.hidden.content(&it.entry.seal));
+    assert!(!contents.any(|it| String::from_utf8_lossy(&it).contains("shop-secret-key")));
     let config = fs::read_to_string(fixture.node.data().join("cmtpd.toml"));
     assert!(!config.unwrap_or_default().contains("shop-secret-key"));
 }
@@ -345,7 +346,7 @@ fn route_accepts_hand_written_configuration() {
         service.port()
     );
     let node = Node::start_in(data.path(), &config, &[]);
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let output = Fixture { node, home, token }.call("0xS:greeter", &[]);
     assert!(output.out().starts_with("Hello, did:key:"), "{output:?}");
 }
@@ -382,7 +383,7 @@ async fn caller_identity_is_signed_with_a_published_key() {
     let rotated = fixture.node.cmtpd(&["keys", "rotate", "--now"]);
     rotated.succeeded();
     until("the node has a new key", async || served() != before).await;
-    let token = fixture.node.grant(&fixture.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = fixture.node.grant(&fixture.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let fixture = Fixture { token, ..fixture };
     until("the service has it, too", async || {
         fixture.call("0xS:greeter", &[]).out().starts_with("Hello, did:")

@@ -96,7 +96,7 @@ fn closed_output_pipe_is_not_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("root.key");
     let of_me = ["policy", "explain", "--as", &did, "--target"];
-    let table: [(&[&str], i32); 11] = [
+    let table: [(&[&str], i32); 10] = [
         (&["did"], 0),
         (&["did", "--log", "0"], 0),
         (&["keys", "list"], 0),
@@ -105,8 +105,7 @@ fn closed_output_pipe_is_not_an_error() {
         (&[&of_me[..], &["0xS:echo"]].concat(), 0),
         (&[&of_me[..], &["0xS:0x001:x", "--granted", "session"]].concat(), 1),
         (&["journal", "check"], 0),
-        (&["journal", "list"], 0),
-        (&["grant", "--to", &did, "--scope", "0xS:echo"], 0),
+        (&["grant", "--to", &did, "--read", "0xS:echo"], 0),
         (&["keys", "export-root", file.to_str().unwrap(), "--no-passphrase"], 0),
     ];
     for (arguments, code) in table {
@@ -241,7 +240,7 @@ async fn clock_change_during_a_body_is_reported() {
     let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
     let node = clock.start(folder.path(), "").unwrap();
     let key = SigningKey::from_seed(&[2; 32]).unwrap();
-    let token = node.grant(&key.public().to_string(), &["--scope", "0xS:echo"]);
+    let token = node.grant(&key.public().to_string(), &["--read", "0xS:echo"]);
     for wrong in ["-3h", "+3h"] {
         clock.set("+0");
         let wire = Wire::connect(&node).await;
@@ -402,7 +401,7 @@ async fn files_written_by_root_belong_to_the_nodes_user() {
         rotated.succeeded();
         // The next request is signed with the new keys, so the node must have loaded them.
         let persona = Home::new().did;
-        let ended = node.cmtpd(&["hangup", &persona]);
+        let ended = node.cmtpd(&["revoke", &persona]);
         ended.succeeded();
         assert_eq!(status(&Caller::new(&node), "0xS:echo").await, Some(Status::OK));
     }
@@ -450,7 +449,7 @@ async fn unreadable_keys_are_loaded_once_readable() {
     // an explanation.
     fs::copy(node.data().join("address"), copy.path().join("address")).unwrap();
     let persona = Home::new().did;
-    let refused = elsewhere.cmtpd(&["hangup", &persona]).both();
+    let refused = elsewhere.cmtpd(&["revoke", &persona]).both();
     assert!(refused.contains("the running node has key list 1, but"), "{refused}");
     OpenOptions::new()
         .append(true)
@@ -458,12 +457,12 @@ async fn unreadable_keys_are_loaded_once_readable() {
         .unwrap()
         .set_modified(std::time::SystemTime::now() + Duration::from_secs(1))
         .unwrap();
-    let granted = elsewhere.cmtpd(&["grant", "--to", &persona, "--scope", "0xS:echo"]);
+    let granted = elsewhere.cmtpd(&["grant", "--to", &persona, "--read", "0xS:echo"]);
     assert!(granted.both().contains("the running node has key list 1, but"), "{}", granted.both());
     // Only the file's owner changes.
     chown(&file, Some(USER), Some(USER)).unwrap();
     until("the node takes them over", async || health() == "ok\n").await;
-    let ended = node.cmtpd(&["hangup", &persona]);
+    let ended = node.cmtpd(&["revoke", &persona]);
     ended.succeeded();
 }
 
@@ -548,7 +547,7 @@ fn killed_node_blocks_no_later_command() {
     let received = old_address.recv(&mut [0]).map_err(|error| error.kind());
     assert_eq!(received, Err(io::ErrorKind::WouldBlock), "the command called the dead node");
     drop(old_address);
-    let ended = node.cmtpd(&["hangup", &did]);
+    let ended = node.cmtpd(&["revoke", &did]);
     ended.exited(1);
     node.restart();
 }
@@ -563,7 +562,7 @@ async fn operator_can_raise_the_body_limit() {
     let write = caller.write(&connection, "0xSW:0x001:large", &body(20_000_000));
     assert_eq!(connection.send(&write).await.unwrap().status(), Status::CREATED);
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let read = home.cmtp(["call", &node.url("0xS:0x001:large"), "--token", &token]);
     assert_eq!(read.stdout.len(), 20_000_000, "{}", read.err());
     let write = caller.write(&connection, "0xSW:0x001:large", &body(33_554_433));
@@ -588,7 +587,7 @@ fn caller_is_told_of_the_connection_limit() {
     let config = "[session]\nopen = false\n[limits]\nconnections-per-address-max = 1\n";
     let node = Node::start(config);
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let (url, ticks) = (node.url("0xS:echo"), node.url("0xS:time:ticks"));
     let mut first = home.command();
     first.args(["call", &ticks, "--token", &token]).stdout(Stdio::piped());

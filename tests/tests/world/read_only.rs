@@ -64,7 +64,7 @@ fn a_log_that_was_rolled_back_is_still_detected() {
     // [QUI-28]
     let mut node = Node::start("");
     let (home, older) = (Home::new(), Home::empty());
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let did = node.did.clone();
     let stop = |node: &mut Node| {
         node.signal("TERM");
@@ -101,7 +101,7 @@ fn a_writable_home_with_a_foreign_lock_still_gets_a_warning() {
     fs::set_permissions(home.file("lock"), fs::Permissions::from_mode(0o400)).unwrap();
     let mut command = Command::new("setpriv");
     command.args(UNPRIVILEGED).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     command.args(["call", &node.url("0xS:echo"), "--pin", &node.did, "--token", &token]);
     until("it warns", || {
         command.output().unwrap().succeeded().err().contains("can't check").then_some(())

@@ -66,7 +66,7 @@ fn passphrase_unlocks_in_any_equivalent_spelling() {
 #[test]
 fn token_is_accepted_as_pasted() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let file = home.file("token");
     let call = |token: &str| {
         home.cmtp(["call", &node.url("0xS:echo"), "--data", "hello", "--token", token])
@@ -173,7 +173,7 @@ fn ineffective_policy_is_rejected_or_reported() {
 #[test]
 fn misspelled_condition_is_not_sent() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let write = |value: &str, field: &str| {
         let url = node.url("0xSW:0x001:color");
         home.cmtp(["call", &url, "--data", value, "--token", &token, "-H", field])
@@ -189,7 +189,7 @@ fn misspelled_condition_is_not_sent() {
 #[test]
 fn unreadable_known_nodes_are_not_treated_as_empty() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let (answer, known) = (home.file("a.cmtp"), home.file("known_nodes"));
     let save = ["call", &node.url("0xS:echo"), "--token", &token, "--save", path(&answer)];
     home.cmtp(save).succeeded();
@@ -274,7 +274,7 @@ fn node_warns_about_ineffective_configuration() {
 #[test]
 fn output_path_is_written_to_and_keeps_its_file_type() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let (pipe, link, file) = (home.file("pipe"), home.file("link"), home.file("a.cmtp"));
     let save = |to: &Path| {
         let url = node.url("0xS:echo");
@@ -338,7 +338,7 @@ fn group_readable_mounted_secret_is_accepted() {
 #[test]
 fn read_only_home_does_not_prevent_calls() {
     let (node, home) = (Node::start(""), Home::new());
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let folder = home.file("");
     let mount = "mount --bind \"$0\" \"$0\" && mount -o remount,ro,bind \"$0\" && exec \"$@\"";
     let call = |arguments: &[&str]| {

@@ -87,7 +87,7 @@ test("no session is opened without login", async () => {
   const stranger = await connect(server.url, { home: local("stranger") });
   await assert.rejects(stranger.call("0xS:echo"), { name: "Rejected", status: 511, message: /login/ });
   assert(!(await server.cmtpd("sessions", "--json")).includes(did));
-  const token = await server.cmtpd("grant", "--to", did, "--scope", "0xS:echo");
+  const token = await server.cmtpd("grant", "--to", did, "--read", "0xS:echo");
   assert.equal((await (await connect(server.url, { home: local("stranger"), token })).call("0xS:echo")).status, 200);
   await (await connect(server.url, { home: local("stranger"), login: true })).call("0xS:echo");
   assert((await server.cmtpd("sessions", "--json")).includes(did));
@@ -164,7 +164,7 @@ test("a peer signs a forwarded call", async () => {
   await bank.cmtpd("peer", "add", "shop", server.did, "--read", "0xS:echo", "--config", "bank.toml");
   await server.cmtpd("peer", "add", "bank", bank.url, "--callers", me, "--config", "node.toml");
   await until(async () => / up /.test(await server.cmtpd("peer", "list")));
-  const shop = await connect(server.url, { token: await server.cmtpd("grant", "--to", me, "--scope", "0xP:**", "--scope", "0xI:**") });
+  const shop = await connect(server.url, { token: await server.cmtpd("grant", "--to", me, "--read", "0xP:**", "--read", "0xI:**") });
   for (const answer of [await shop.call("@bank/0xS:echo", "hi"), await (await shop.atPeer("bank")).call("0xS:echo", "hi")]) {
     assert.equal(verify(answer.proof, { node: node.did, peer: bank.did, asked: "0xS:echo", data: "hi" }).peer, bank.did);
   }

@@ -87,7 +87,7 @@ def test_token_and_persona_select_the_credentials(world, server):
     world.identity("two")
     home = world.folder / "two"
     did = world.run("cmtp", "id", "persona", "add", "work", CMTP_HOME=str(home))
-    token = server.cmtpd("grant", "--to", did, "--scope", "0xS:echo")
+    token = server.cmtpd("grant", "--to", did, "--read", "0xS:echo")
     with cmtp.connect(server.url, home=home, persona="work", token=token) as node:
         assert cmtp.verify(node.call("0xS:echo").proof, node=server.did).caller == did
     with pytest.raises(cmtp.UsageError, match=r"^token: .*absent"):

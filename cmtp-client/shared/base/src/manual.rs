@@ -86,9 +86,7 @@ pub fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
 fn write_recursively(command: &Command, folder: &Path) -> io::Result<()> {
     let (name, text) = page(command);
     fs::write(folder.join(name), text)?;
-    let commands = command
-        .get_subcommands()
-        .filter(|command| command.get_name() != "help" && !command.is_hide_set());
+    let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
     commands.into_iter().try_for_each(|command| write_recursively(command, folder))
 }
 

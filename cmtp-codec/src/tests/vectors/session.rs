@@ -6,9 +6,8 @@ use super::{Case, Outcome, Stop, hex, number, to_bytes, to_signature};
 use crate::hash::Digest;
 use crate::key::{PublicKey, SigningKey};
 use crate::pattern::Pattern;
-use crate::session::v1::Call;
 use crate::session::{
-    Answer, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message, Parties,
+    Answer, Call, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message, Parties,
     Random, Renew, ScopeTexts, Transcript,
 };
 use crate::team::Invitation;

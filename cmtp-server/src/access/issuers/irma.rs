@@ -9,8 +9,7 @@ use std::path::Path;
 
 use aws_lc_rs::signature::{ParsedPublicKey, RSA_PKCS1_2048_8192_SHA256};
 use cmtp_base::text;
-use cmtp_codec::session::LoginText;
-use cmtp_codec::session::v1::IrmaSession;
+use cmtp_codec::session::{IrmaSession, LoginText};
 use data_encoding::BASE64_NOPAD;
 use jsonwebtoken::{EncodingKey, Header};
 use rustls::pki_types::SubjectPublicKeyInfoDer;

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
-    Answer, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message, Parties,
-    Random, Renew, SessionTarget, Transcript, cookie_field, granted_field, signature_field,
+    Answer, Ask, Call, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message,
+    Parties, Random, Renew, SessionTarget, Transcript, cookie_field, granted_field,
+    signature_field,
 };
 use cmtp_codec::{Field, Pattern, PublicKey, RecoveryCommitment, Revocation, Scope, Signature};
 use cmtp_spec::{FieldIndex, limits};

@@ -55,9 +55,6 @@ pub(crate) struct Door {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The earlier name of `cmtpd api-key`.
-    #[command(hide = true)]
-    Key(key::Key),
     /// Permanently remove a user's proofs from a door's directory.
     ///
     /// The node's journal has its own copies. Erase those with `cmtpd erase --user`.
@@ -96,7 +93,6 @@ impl Door {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
             None => self.serve.run()?,
-            Some(Command::Key(key)) => key.run()?,
             Some(Command::Erase { user, state, output }) => {
                 let limits = ProofLimits::default();
                 let directory = state.open_existing()?.directory.join("proofs");

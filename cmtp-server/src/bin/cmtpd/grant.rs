@@ -38,12 +38,7 @@ pub(crate) struct Grant {
     #[arg(long, value_name = "DID", value_parser = text::did)]
     to: PublicKey,
     /// Allow reads of targets that match this pattern; may be repeated.
-    #[arg(
-        long = "read",
-        alias = "scope",
-        value_name = "PATTERN",
-        required_unless_present = "write"
-    )]
+    #[arg(long = "read", value_name = "PATTERN", required_unless_present = "write")]
     scope: Vec<String>,
     /// Allow writes to targets that match this pattern; may be repeated.
     #[arg(long, value_name = "PATTERN")]

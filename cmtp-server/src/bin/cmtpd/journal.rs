@@ -1,23 +1,18 @@
 //! `cmtpd journal`.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use cmtp_server::{
-    Degree, IndexCheck, JournalEntry, LOG, REPAIR_ADVICE, check_index, check_journal, marked_proof,
-    repair_journal,
-};
-use data_encoding::{BASE64, HEXLOWER};
+use cmtp_server::{IndexCheck, REPAIR_ADVICE, check_index, check_journal, repair_journal};
 use serde_json::{Value, json};
 
 use crate::amounts::count;
 use crate::data::Data;
-use crate::output::{Output, print_json};
+use crate::output::Output;
 use crate::owner;
-use crate::terminal::{Stream, ignore_broken_pipe, note, write_out};
+use crate::terminal::note;
 
 /// Check the node's journal and its index for damage.
 ///
@@ -63,36 +58,6 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// List the entries of the journal.
-    ///
-    /// Each line has the index, time, type, status, opcode, message ID and seal of an entry, and
-    /// the degree of any erasure. --json prints one object per line.
-    ///
-    ///   cmtpd journal list | tail
-    ///   cmtpd journal list --json | jq 'select(.status >= 400)'
-    #[command(verbatim_doc_comment, hide = true)]
-    List {
-        #[command(flatten)]
-        data: Data,
-        #[command(flatten)]
-        output: Output,
-    },
-    /// Write the message of a journal entry to standard output.
-    ///
-    /// The entry must be the one that completes the message. `cmtp inspect` and `cmtp verify` read
-    /// the output. --json prints `index`, `seal`, and the same bytes as `message_base64`.
-    ///
-    ///   cmtpd journal export 17 > message.cmtp
-    ///   cmtpd journal export 17 | cmtp inspect
-    #[command(verbatim_doc_comment, hide = true)]
-    Export {
-        /// Index of the entry, as in its receipt (R0) and in `cmtpd journal list`.
-        index: u64,
-        #[command(flatten)]
-        data: Data,
-        #[command(flatten)]
-        output: Output,
-    },
 }
 
 impl Journal {
@@ -106,8 +71,6 @@ impl Journal {
                 repair(&data, copy.as_deref())?;
                 check(&data, output)
             }
-            Command::List { data, output } => list(&data, output),
-            Command::Export { index, data, output } => export(&data, index, output),
         }
     }
 }
@@ -218,78 +181,5 @@ impl IndexReport {
             "the index is damaged; restart the node to rebuild it from the journal"
         );
         Ok(())
-    }
-}
-
-fn list(data: &Data, output: Output) -> anyhow::Result<()> {
-    let mut out = BufWriter::new(Stream::Out);
-    let mut written = Ok(());
-    let (directory, keys) = data.journal()?;
-    check_journal(&directory, &keys.public(), |entry| {
-        if written.is_ok() {
-            written = write_entry(&mut out, entry, output);
-        }
-    })?;
-    // The reader may exit early, as in `cmtpd journal list | head`.
-    ignore_broken_pipe(written.and_then(|()| out.flush())).context("standard output")
-}
-
-fn write_entry(out: &mut impl Write, item: &JournalEntry, output: Output) -> io::Result<()> {
-    let JournalEntry { index, entry, begin, erased, .. } = item;
-    let erased = erased.map(|it: Degree| it.entry_type().name().unwrap_or_default());
-    let (id, seal) = (HEXLOWER.encode(&entry.message_id), HEXLOWER.encode(&entry.seal.0));
-    let entry_type = entry.entry_type.name().unwrap_or("unknown");
-    let opcode = entry.opcode.name().unwrap_or("-");
-    if output.is_json() {
-        let line = json!({
-            "index": index, "begin": begin, "type": entry_type, "flags": entry.flags.0,
-            "status": entry.status.0, "opcode": opcode, "layers": entry.layers,
-            "message_id": id, "time": entry.time, "seal": seal,
-            "executed_write": item.is_executed_write(), "erased": erased,
-        });
-        return writeln!(out, "{line}");
-    }
-    let time =
-        i64::try_from(entry.time).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
-    let time = time.map(|time| format!("{time:.6}")).unwrap_or_default();
-    let status = entry.status.0;
-    let erased = erased.map(|it| format!("  {it}")).unwrap_or_default();
-    writeln!(
-        out,
-        "{index:>8}  {time}  {entry_type:<10} {status:>3}  {opcode:<5} {id}  {seal}{erased}"
-    )
-}
-
-fn export(data: &Data, index: u64, output: Output) -> anyhow::Result<()> {
-    let mut found = None;
-    let (directory, keys) = data.journal()?;
-    let check = check_journal(&directory, &keys.public(), |entry| {
-        if entry.index == index {
-            found.clone_from(&entry.message);
-        }
-    });
-    let Some(mut message) = found else {
-        check?;
-        anyhow::bail!(
-            "entry {index} does not complete a readable message; find one with: cmtpd journal list"
-        );
-    };
-    // [STO-5] A stored response SHOULD include the node's key list.
-    message.seal.keys = Some(keys.key_list());
-    // [RCP-16] A key that may be compromised proves nothing without a proof from the log.
-    let is_in_log = index >= cmtp_journal::base::read(&directory)?.base.log_start;
-    if is_in_log && keys.list().is_marked(&message.seal.key) {
-        let logs = data.directory()?.join(LOG);
-        let proof = marked_proof(&logs, &keys, index)?;
-        message.seal.proof = proof.map(|proof| proof.to_string().into());
-    }
-    let stored = message.to_stored();
-    if output.is_json() {
-        let seal = message.seal.hash.to_string();
-        print_json(
-            &json!({ "index": index, "seal": seal, "message_base64": BASE64.encode(&stored) }),
-        )
-    } else {
-        write_out(&stored)
     }
 }

@@ -126,7 +126,6 @@ enum Command {
     Journal(journal::Journal),
     Erase(Box<erase::Erase>),
     Sessions(sessions::Sessions),
-    #[command(alias = "hangup")]
     Revoke(revoke::Revoke),
     Keys(keys::KeysCommand),
     Peer(peer::Peer),
@@ -320,4 +319,22 @@ fn error_chain(error: &anyhow::Error) -> String {
             false => format!("{text}: {cause}"),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_command_or_option_is_hidden() {
+        let mut commands = vec![super::command()];
+        while let Some(command) = commands.pop() {
+            let name = command.get_name();
+            assert!(!command.is_hide_set() && command.get_all_aliases().count() == 0, "{name}");
+            for option in command.get_arguments() {
+                let has_alias =
+                    option.get_all_aliases().is_some() || option.get_all_short_aliases().is_some();
+                assert!(!option.is_hide_set() && !has_alias, "{name}: {}", option.get_id());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
 }

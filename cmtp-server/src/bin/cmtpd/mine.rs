@@ -73,7 +73,7 @@ pub(crate) struct Mine {
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Allow reads of targets that match this pattern; may be repeated [default: 0xS:** and 0xR:**]
-    #[arg(long = "read", alias = "scope", value_name = "PATTERN")]
+    #[arg(long = "read", value_name = "PATTERN")]
     scope: Vec<String>,
     /// Allow writes to targets that match this pattern; may be repeated [default: no writes]
     #[arg(long, value_name = "PATTERN")]
@@ -82,7 +82,7 @@ pub(crate) struct Mine {
     #[arg(long, value_name = "CHANNEL", default_value = "mined")]
     outcomes: String,
     /// Maximum number of requests in flight, 1 to 1024.
-    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(long, value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a
     /// timeout.

@@ -171,7 +171,7 @@ const fn names_of(index: u64, entry: &Entry) -> [Named; 3] {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum FindError {
-    #[error("the journal has no message with {0}; see: cmtpd journal list")]
+    #[error("the journal has no message with {0}; find it with `cmtp audit search`")]
     Missing(Named),
     #[error("entry {0} is a note of the node's own, which can't be erased")]
     Note(u64),

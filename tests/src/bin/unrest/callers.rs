@@ -219,6 +219,6 @@ const CAUSES: [(Disturbance, &str); 10] = [
     (Disturbance::DiskFull, "than the journal's disk has left"),
 ];
 const CALLERS: usize = 9;
-const GRANT: [&str; 4] = ["--scope", "0xS:**", "--write", "0xS:**"];
+const GRANT: [&str; 4] = ["--read", "0xS:**", "--write", "0xS:**"];
 /// Delay between a caller's requests.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -23,7 +23,7 @@ fn search_finds_masked_text_and_text_that_spans_entries() {
     for (text, is_found) in
         [("dexter", true), ("mandark", true), ("terark", false), ("dexping", false)]
     {
-        for command in ["grep", "search"] {
+        for command in ["entries", "search"] {
             let found =
                 audit(&duplex, command, &[&format!("--text={text}"), "--json"]).succeeded().out();
             assert_eq!(found.lines().count(), usize::from(is_found), "{command} {text}: {found}");
@@ -31,7 +31,7 @@ fn search_finds_masked_text_and_text_that_spans_entries() {
         }
     }
     // An excluded entry still has the start of the text.
-    let found = audit(&duplex, "grep", &["--text", "dexter", "--type", "segment"]);
+    let found = audit(&duplex, "entries", &["--text", "dexter", "--type", "segment"]);
     assert_eq!(found.succeeded().out().lines().count(), 1);
 }
 
@@ -131,7 +131,7 @@ fn erasure_names_the_user_of_an_open_call_and_the_commands_that_end_it() {
         &["`cmtpd erase --user api_key/ada`", "`cmtpd api-key remove ada --for shop`"],
     );
     assert!(!error.contains("cmtpd revoke"), "{error}");
-    duplex.node.cmtpd(&["door", "key", "remove", "ada", "--for", "shop"]).succeeded();
+    duplex.node.cmtpd(&["api-key", "remove", "ada", "--for", "shop"]).succeeded();
     chat.assert_cut();
     duplex.audit();
     duplex.node.cmtpd(&erase).succeeded();
@@ -146,7 +146,7 @@ fn private_chat(mut chat: Conversation) -> Conversation {
 }
 
 fn has(duplex: &Duplex, text: &str) -> bool {
-    !audit(duplex, "grep", &[&format!("--text={text}")]).succeeded().stdout.is_empty()
+    !audit(duplex, "entries", &[&format!("--text={text}")]).succeeded().stdout.is_empty()
 }
 
 #[track_caller]

@@ -113,7 +113,7 @@ fn a_cluster_passes_duplex_calls_and_a_new_leader_closes_them() {
     let (api, home) = (Api::new(), Home::new());
     let mut cluster = Cluster::start(&api.config("", 0, ""), 3);
     assert_eq!(cluster.status()["level"], 5);
-    let token = cluster.any().grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = cluster.any().grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let mut command = home.command();
     command.args([
         "door",

@@ -38,8 +38,8 @@ fn both_directions_end_with_the_credential() {
     let entrances = duplex.all();
     let conversations = entrances.each_ref().map(|entrance| duplex.api.converse(entrance));
     duplex.node.cmtpd(&["revoke", &duplex.home.did]).succeeded();
-    stdout_of(&mut entrances[1].state.as_ref().unwrap().command(&["key", "remove", "ada"]));
-    duplex.node.cmtpd(&["door", "key", "remove", "ada", "--for", "shop"]).succeeded();
+    stdout_of(&mut entrances[1].state.as_ref().unwrap().cmtpd(&["api-key", "remove", "ada"]));
+    duplex.node.cmtpd(&["api-key", "remove", "ada", "--for", "shop"]).succeeded();
     for (conversation, cause) in
         conversations.into_iter().zip(["no valid token", "", "the API key was removed"])
     {

@@ -85,8 +85,7 @@ impl Duplex {
     }
 
     pub fn listener(&self) -> Entrance {
-        let key =
-            self.node.cmtpd(&["door", "key", "add", "ada", "--for", "shop"]).succeeded().out();
+        let key = self.node.cmtpd(&["api-key", "add", "ada", "--for", "shop"]).succeeded().out();
         let door = ApiDoor::in_node(&self.node, self.https, self.home.file(""));
         Entrance { door, key: Some(key.trim().to_owned()), state: None }
     }

@@ -64,7 +64,7 @@ fn a_conversation_passes_each_listener_with_a_proof_of_both_sides() {
     let mut grep = duplex.home.command();
     assert_eq!(
         stdout_of(
-            grep.args(["audit", "grep", "--json", "--text", "s3cret"]).arg(duplex.node.data())
+            grep.args(["audit", "entries", "--json", "--text", "s3cret"]).arg(duplex.node.data())
         ),
         ""
     );

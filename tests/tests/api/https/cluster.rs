@@ -43,7 +43,7 @@ fn keys_and_links_follow_the_leader_and_no_write_runs_twice() {
     );
     let link = send(first, &with(&removed, "POST /")).header("cmtp-proof").to_owned();
     let next = add_key(&cluster[follower], &["bob", "--next"]);
-    succeeds(&cluster[follower], &["door", "key", "remove", "bob", "--old"]);
+    succeeds(&cluster[follower], &["api-key", "remove", "bob", "--old"]);
     assert_eq!(send(first, &with(&removed, "GET /")).status(), 401);
     // A new configuration leaves the keys as they are.
     let file = cluster.file("new.toml");

@@ -258,7 +258,7 @@ async fn forward_token(is_known_to_forwarder: bool, error: &str) {
     for (node, is_known) in [(&mesh.shop, is_known_to_forwarder), (&mesh.bank, true)] {
         let data = node.data().to_str().unwrap();
         let is_stored = |text| {
-            !mesh.ada.cmtp(["audit", "grep", data, &format!("--text={text}")]).stdout.is_empty()
+            !mesh.ada.cmtp(["audit", "entries", data, &format!("--text={text}")]).stdout.is_empty()
         };
         assert!(is_stored("/last") && is_stored(&token) != is_known);
         mesh.ada.cmtp(["audit", "verify", data, "--pin", &node.did]).succeeded();

@@ -42,7 +42,7 @@ fn each_host_name_has_its_own_api_keys_and_links() {
     assert_eq!(to("shop.test", with(&add_key(&public.scene.node, &["bob"]), &get)).status(), 404);
     assert_eq!(to("shop.test", public.call(&get)).status(), 200);
     assert_eq!((count(), public.scene.upstream.take().len()), (before, 0));
-    let unknown = public.scene.node.cmtpd(&["door", "key", "add", "cy", "--for", "shpo"]);
+    let unknown = public.scene.node.cmtpd(&["api-key", "add", "cy", "--for", "shpo"]);
     assert!(unknown.exited(1).err().contains("only bank, shop"));
     public.scene.audit();
 }
@@ -61,7 +61,7 @@ fn a_key_is_replaced_without_a_gap() {
     // [DOR-12]
     let public = Public::new("");
     let (node, link) = (&public.scene.node, public.link(&public.call("GET /")));
-    let remove = |old: &[&str]| node.cmtpd(&[&["door", "key", "remove", "ada"], old].concat());
+    let remove = |old: &[&str]| node.cmtpd(&[&["api-key", "remove", "ada"], old].concat());
     assert!(remove(&["--old"]).exited(1).err().contains("--next"));
     let next = add_key(node, &["ada", "--next"]);
     let ((old, _), (mut kept, _)) =

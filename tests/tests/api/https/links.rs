@@ -220,7 +220,7 @@ fn the_proof_of_a_stream_that_the_operator_cut_is_authentic_and_says_so() {
         assert!(cut_because(&public, &link).contains("the node has replaced"));
     }
     let streams = open(&public);
-    public.scene.node.cmtpd(&["door", "key", "remove", "ada"]).succeeded();
+    public.scene.node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
     public.key = add_key(&public.scene.node, &["ada"]);
     for (stream, link) in streams {
         stream.client.assert_broken();

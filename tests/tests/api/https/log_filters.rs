@@ -1,4 +1,4 @@
-//! `RUST_LOG` selects the node's modules by their names, also by those of earlier releases.
+//! `RUST_LOG` selects the node's modules by their names.
 
 use cmtp_tests::{Node, reserve_port};
 
@@ -11,16 +11,12 @@ const GATEWAY: &str = "added a policy for the API keys of shop";
 const ACCESS: &str = "created the policy directory";
 
 #[test]
-fn a_filter_selects_modules_by_their_current_and_former_names() {
+fn a_filter_selects_modules_by_their_names() {
     let upstream = Upstream::start();
     for (filter, expected) in [
         ("cmtp_server=debug", [true, true]),
         ("cmtp_server::gateway=info", [true, false]),
-        ("cmtp_server::https=debug", [true, false]),
-        ("info,cmtp_server::https=off", [false, true]),
-        ("cmtp_server::services=info", [false, true]),
-        ("cmtp_server::services::iam=off,cmtp_server::services=info", [false, false]),
-        ("cmtp_server::access=off,cmtp_server::services=info", [false, false]),
+        ("info,cmtp_server::gateway=off", [false, true]),
     ] {
         let config = CONFIG.replace("UPSTREAM", &upstream.url());
         let config = config.replace("PORT", &reserve_port().to_string());

@@ -49,7 +49,7 @@ fn the_api_gets_nothing_while_the_disk_is_full() {
     assert!(public.scene.upstream.take().is_empty());
     assert_eq!(public.send(&Call::new("GET /.cmtp/healthz")).status(), 503);
     public.proof(&link);
-    public.scene.node.cmtpd(&["door", "key", "remove", "leaked"]).succeeded();
+    public.scene.node.cmtpd(&["api-key", "remove", "leaked"]).succeeded();
     assert_eq!(public.send(&super::with(&leaked, "GET /")).status(), 401);
     drop(ballast);
     until("the node recovers", || {

@@ -47,7 +47,7 @@ impl Shop {
         let token = public
             .scene
             .node
-            .grant(&public.scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+            .grant(&public.scene.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
         Self { public, service, collector, token }
     }
 

@@ -107,7 +107,7 @@ fn a_removed_key_or_a_lost_group_stops_the_next_call_and_ends_streams() {
     let other = shared.state.add_key("bob", &[]);
     let (mut removed, mut kept) = (shared.stream(&shared.key), shared.stream(&other));
     removed.pass("data: 1\n\n");
-    stdout_of(&mut shared.state.command(&["key", "remove", "ada"]));
+    stdout_of(&mut shared.state.cmtpd(&["api-key", "remove", "ada"]));
     shared.rejects(&shared.call("GET /"), 401);
     removed.client.assert_broken();
     removed.upstream.assert_closed();

@@ -113,7 +113,7 @@ fn every_view_says_that_the_door_signed() {
         }
     }
     let data = node.data().to_str().unwrap();
-    let rows = cmtp(&["audit", "grep", data, "--user", "api_key/ada"]);
+    let rows = cmtp(&["audit", "entries", data, "--user", "api_key/ada"]);
     assert!(
         rows.lines().count() == 2 && rows.lines().all(|it| it.contains("(api_key/ada)")),
         "{rows}"

@@ -119,7 +119,7 @@ fn a_new_secret_name_applies_to_a_running_door() {
     let marker = before.replace("\"shop\"", "\"marker\"");
     fs::write(&config, format!("{before}secrets = [\"x-pin\"]\n{marker}")).unwrap();
     scene.node.signal("HUP");
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     let url = scene.node.url("0xS:marker");
     until("the node has reloaded", || {
         scene.home.cmtp(["call", &url, "--token", &token]).status.success().then_some(())
@@ -144,7 +144,7 @@ fn headers_that_imply_trust_pass_only_if_the_route_lists_them() {
     assert!(names.iter().all(|name| arrived.values(name).is_empty()), "{arrived}");
     assert_eq!(arrived.header("true-client-ip"), "1");
     // A caller without a door.
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     scene
         .home
         .cmtp(["call", &scene.node.url("0xS:shop"), "--token", &token, "-H", "remote-user: root"])

@@ -145,7 +145,7 @@ fn a_key_for_an_unknown_api_is_rejected() {
     let state = DoorState::new("shop");
     state.add_key("ada", &[]);
     let mut add = std::process::Command::new(cmtp_tests::binary("cmtpd"));
-    add.args(["door", "key", "add", "bob", "--for", "shpo", "--state"]).arg(state.file(""));
+    add.args(["api-key", "add", "bob", "--for", "shpo", "--state"]).arg(state.file(""));
     assert!(add.output().unwrap().exited(1).err().contains("only for shop"));
     assert!(!state.file("shpo").exists());
 }

@@ -114,7 +114,7 @@ impl Scene {
         fs::write(shop.data().join("policies/all.cedar"), PERMIT_ALL).unwrap();
         let settings = format!("address = \"{address}\"\ncallers = [\"{did}\"]");
         write_peer(shop.data(), "bank", &bank.did(), &settings, "");
-        let token = shop.grant(&did, &["--scope", "0xP:**", "--write", "0xP:**"]);
+        let token = shop.grant(&did, &["--read", "0xP:**", "--write", "0xP:**"]);
         let scene = Self { wire: Wire::connect(&shop).await, shop, bank, caller, token };
         scene.until_forwarding().await;
         scene

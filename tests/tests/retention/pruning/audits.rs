@@ -180,7 +180,7 @@ async fn pruning_does_not_hide_the_loss_of_a_restore() {
     scene.cmtpd(&format!("restore {}", backup.display()));
     scene.node.restart();
     let other = Home::new();
-    let token = scene.cmtpd(&format!("grant --to {} --scope 0xS:**", other.did));
+    let token = scene.cmtpd(&format!("grant --to {} --read 0xS:**", other.did));
     while scene.length() < 300 {
         for _ in 0..20 {
             other.cmtp(["call", &scene.node.url("0xS:echo"), "--token", &token]).succeeded();

@@ -14,8 +14,8 @@ async fn members_prune_and_catch_up_with_a_pruned_leader() {
     let mut cluster = Cluster::with_clock(&Scene::config(AGES), 3, &clock);
     let home = Home::new();
     let run = |cluster: &Cluster, line: &str| {
-        let token = cluster
-            .command(&["grant", "--to", &home.did, "--scope", "0xS:**", "--write", "0xS:**"]);
+        let token =
+            cluster.command(&["grant", "--to", &home.did, "--read", "0xS:**", "--write", "0xS:**"]);
         let line = format!("{line} --token {}", token.trim()).replace('~', &cluster.url(""));
         clock.cmtp(&home, &Vec::from_iter(line.split(' ')))
     };

@@ -45,10 +45,7 @@ pub(crate) enum Audit {
     Export(export::Export),
     Search(Box<search::Search>),
     Show(Box<show::Show>),
-    #[command(alias = "grep")]
     Entries(Box<entries::Entries>),
-    #[command(hide = true)]
-    Tail(Box<entries::Tail>),
     Replay(replay::Replay),
     Accept(accept::Accept),
 }
@@ -61,7 +58,6 @@ impl Audit {
             Self::Export(export) => export.run(),
             Self::Search(search) => search.run(),
             Self::Show(show) => show.run(),
-            Self::Tail(tail) => tail.run(),
             Self::Entries(entries) => entries.run(),
             Self::Replay(replay) => replay.run(color),
             Self::Accept(accept) => accept.run(),

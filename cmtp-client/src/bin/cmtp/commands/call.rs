@@ -131,12 +131,7 @@ pub(crate) struct Call {
     #[arg(long, value_enum, default_value_t = ReceiptLevel::Promise)]
     receipt: ReceiptLevel,
     /// Witnesses for --receipt witnessed, as a C2SP tlog-policy file.
-    #[arg(
-        long = "witnesses",
-        alias = "policy",
-        value_name = "FILE",
-        required_if_eq("receipt", "witnessed")
-    )]
+    #[arg(long = "witnesses", value_name = "FILE", required_if_eq("receipt", "witnessed"))]
     policy: Option<PathBuf>,
     /// Print the whole response as JSON.
     #[arg(long)]

@@ -103,7 +103,7 @@ pub(crate) struct Door {
     open: bool,
     /// Limit reads to this pattern, such as 'orders/v1/**'; may be repeated. To call a registered name,
     /// give one pattern for the name and one for its target.
-    #[arg(long = "read", alias = "scope", value_name = "PATTERN", value_parser = read_pattern)]
+    #[arg(long = "read", value_name = "PATTERN", value_parser = read_pattern)]
     scope: Vec<ScopePattern>,
     /// Allow writes to this pattern, such as 'orders/**'; may be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
@@ -155,7 +155,7 @@ struct KeepArgs {
     tsa_gap: Option<Duration>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
     /// each proof in the background, and warns if that is overdue.
-    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
+    #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// Get a signed export of each call that matches this pattern, such as 'orders/v1/pay/**',
     /// and store it as ID.cmtp.asice; may be repeated. See `cmtp export`.

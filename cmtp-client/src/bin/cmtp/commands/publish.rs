@@ -41,7 +41,7 @@ pub(crate) struct Pub {
     #[arg(long, conflicts_with = "Text")]
     lines: bool,
     /// Number of lines in flight, 1 to 256. More than one is faster, but may reorder events.
-    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
     /// Ordering key, such as a customer number; a group processes events with the same key one at a
     /// time.

@@ -107,7 +107,7 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Vec<Pin>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
-    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
+    #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// A key list of the node, such as key-list in an archive. It applies in addition to the
     /// lists that the node sent you.

@@ -93,7 +93,7 @@ pub(super) struct Serve {
     keep_for: Duration,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
     /// each proof in the background, and warns if that is overdue.
-    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
+    #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// TCP address for /healthz and /metrics, such as 127.0.0.1:9434.
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]

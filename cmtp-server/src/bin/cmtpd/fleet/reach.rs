@@ -25,16 +25,14 @@ impl Reach {
     /// Returns that of a command such as `member remove`. An unknown one is rejected.
     fn of(command: &str) -> Self {
         match command {
-            "api-key list" | "door key list" | "serve" | "init" | "demo" | "check-config"
-            | "restore" | "journal check" | "keys list" | "keys jwks" | "keys export-root"
-            | "issuer check" | "policy check" | "policy explain" | "peer list" | "peer keys"
-            | "cluster status" | "cluster check" | "fleet init" | "fleet status"
-            | "fleet block" | "fleet erase" | "fleet retire" | "fleet recover"
-            | "fleet maintain" | "door" | "door erase" | "door policy" | "witness" | "mine"
-            | "console" | "bench" | "man" | "completions" | "cluster invite" | "cluster remove"
-            | "cluster transfer" | "cluster apply" | "cluster upgrade" | "cluster recover" => {
-                Self::Clear
-            }
+            "api-key list" | "serve" | "init" | "demo" | "check-config" | "restore"
+            | "journal check" | "keys list" | "keys jwks" | "keys export-root" | "issuer check"
+            | "policy check" | "policy explain" | "peer list" | "peer keys" | "cluster status"
+            | "cluster check" | "fleet init" | "fleet status" | "fleet block" | "fleet erase"
+            | "fleet retire" | "fleet recover" | "fleet maintain" | "door" | "door erase"
+            | "door policy" | "witness" | "mine" | "console" | "bench" | "man" | "completions"
+            | "cluster invite" | "cluster remove" | "cluster transfer" | "cluster apply"
+            | "cluster upgrade" | "cluster recover" => Self::Clear,
             "did" => Self::Noted("callers pin the fleet's ID"),
             "status" => Self::Noted("`cmtpd fleet status` covers all"),
             "reload" | "backup" | "keys rotate" | "sessions" | "member list" | "grant" => {
@@ -48,8 +46,7 @@ impl Reach {
             "revoke" => Self::Rejected(
                 "a session or a token belongs to the node that issued it; to block a user, use `cmtpd fleet block USER`",
             ),
-            "api-key add" | "api-key set" | "api-key remove" | "door key add" | "door key set"
-            | "door key remove" => Self::Rejected(
+            "api-key add" | "api-key set" | "api-key remove" => Self::Rejected(
                 "change the original of the nodes' key file with --file, and give it to every node",
             ),
             "policy allow" => Self::Rejected(
@@ -95,7 +92,7 @@ pub(crate) fn check(mut matches: &ArgMatches) -> anyhow::Result<()> {
     let is_exempt = match words[..] {
         // A seal, an index or an ID names a message of this node.
         ["erase"] => is_typed("message"),
-        ["api-key", _] | ["door", "key", _] => {
+        ["api-key", _] => {
             is_typed("file") || is_typed("state") && !is_typed("data") && !is_typed("config")
         }
         _ => false,

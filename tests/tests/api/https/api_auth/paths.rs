@@ -102,7 +102,7 @@ fn no_other_caller_can_send_an_opaque_path() {
     // [DOR-40]
     let public = Public::open("");
     public.scene.add_policy(r#"permit (principal, action, resource in Fqmn::"0xS:shop:~-");"#);
-    let scope = ["--scope", "0xS:**"];
+    let scope = ["--read", "0xS:**"];
     let token = public.scene.node.grant(&public.scene.home.did, &scope);
     let (url, field) = (public.scene.node.url("0xS:shop:~-"), format!("http-path: {}", OPAQUE[2]));
     let error = until("the policy applies", || {

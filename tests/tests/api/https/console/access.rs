@@ -144,7 +144,7 @@ fn only_a_permit_that_names_the_console_shows_calls() {
     for path in ["/shop/calls?text=ok", "/shop/usage", "/shop/proofs", &proof_of(call)] {
         assert_eq!(console.get_as(&clerk, path).status(), 403, "{path}");
     }
-    let token = console.scene.node.grant(&console.scene.home.did, &["--scope", "0xS:**"]);
+    let token = console.scene.node.grant(&console.scene.home.did, &["--read", "0xS:**"]);
     let url = console.scene.node.url("0xS:console:shop:calls");
     let direct = console.scene.home.cmtp(["call", &url, "--token", &token]).err();
     assert!(direct.contains("only the node's console"), "{direct}");

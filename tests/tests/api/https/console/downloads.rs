@@ -72,7 +72,7 @@ fn a_proof_has_the_forms_of_its_link_whoever_has_called() {
     );
     let node = &console.scene.node;
     for scope in ["0xS:**", "0xS:echo"] {
-        let token = node.grant(&console.scene.home.did, &["--scope", scope]);
+        let token = node.grant(&console.scene.home.did, &["--read", scope]);
         console.scene.home.cmtp(["call", &node.url("0xS:shop:signed"), "--token", &token]);
     }
     let calls = console.calls("/shop/calls?");

@@ -393,7 +393,7 @@ fn the_write_ahead_log_has_filters_which_cover_a_stream_once_it_has_ended() {
     let (mut stream, ..) = console.stream(with(&console.key, "GET /v1/events"));
     let node = &console.scene.node;
     let home = &console.scene.home;
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     while records(data, 0..2048).len() < 2048 {
         let bench = ["bench", &node.url("0xS:echo"), "--token", &token, "--seconds", "1"];
         home.cmtp([&bench[..], &["--in-flight", "8", "--pin", &node.did]].concat()).succeeded();

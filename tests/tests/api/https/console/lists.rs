@@ -31,7 +31,7 @@ fn pick<'a>(random: &mut Random, all: &[&'a str]) -> &'a str {
 /// Makes calls of every kind. Some streams span several summaries, and one stays open.
 pub(super) fn make_calls(console: &Console, random: &mut Random) -> impl Sized + use<> {
     let keys = [console.key.clone(), console.customer("bob")];
-    let token = console.scene.node.grant(&console.scene.home.did, &["--scope", "0xS:**"]);
+    let token = console.scene.node.grant(&console.scene.home.did, &["--read", "0xS:**"]);
     let long = format!("/v1/orders/7/{}", "a".repeat(600));
     let mut streams = Vec::new();
     for round in 0..4 {

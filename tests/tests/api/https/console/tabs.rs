@@ -238,7 +238,7 @@ fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     let clerk = add_key(node, &["clerk", "--for", "console"]);
     node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/clerk"]).succeeded();
     public.link(&public.call("GET /orders/7"));
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     for target in ["0xS:shop:a", "0xS:web:a", "0xS:echo"] {
         let output =
             home.cmtp(["call", &node.url(target), "--token", &token, "-H", "authorization: x"]);
@@ -277,7 +277,7 @@ fn a_removed_api_that_had_no_host_name_gets_a_tab_from_a_permit() {
     let local = Local::new();
     let public = Public::with_config(&format!("{}{INNER}{CONFIG}", local.setting()), None);
     let Scene { node, home, .. } = &public.scene;
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     home.cmtp(["call", &node.url("0xS:inner:a"), "--token", &token]).succeeded();
     public.reload(|config| config.replace("api = \"inner\"", "api = \"renamed\""));
     let owner = local.log_in(node);

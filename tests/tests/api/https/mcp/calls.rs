@@ -189,7 +189,7 @@ fn the_scope_of_a_door_names_tools() {
     // [MCP-5]
     let tools = Tools::new();
     let scene = &tools.public.scene;
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let quic =
         ApiDoor::spawn(scene.door_command("shop").args(["--token", &token, "--write", SEARCH]));
     for door in [quic, tools.https_door(SEARCH)] {

@@ -88,7 +88,7 @@ fn a_call_over_quic_has_its_caller_and_its_error() {
     let shared = Shared::start(&public.scene.node, &[]);
     let node = &public.scene.node;
     let home = &public.scene.home;
-    let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     home.cmtp(["call", &node.url("0xS:echo"), "--token", &token, "--data", SECRET]).succeeded();
     let mut record = public.record("target", "0xS:echo");
     take_entry(&public, &mut record);
@@ -201,7 +201,7 @@ fn no_general_level_turns_the_access_log_on() {
         ("error", "access-log = true", 1),
     ] {
         let node = Node::start_wrapped(config, &["env", &format!("RUST_LOG={filter}")]);
-        let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
+        let token = node.grant(&home.did, &["--read", "0xS:echo"]);
         home.cmtp(["call", &node.url("0xS:echo"), "--token", &token]).succeeded();
         node.signal("TERM");
         let log = node.into_log();

@@ -198,7 +198,7 @@ fn a_nats_service_is_an_upstream_and_a_built_in_one_is_not() {
     let route = "[[route]]\ntarget = \"0xS:greeter\"\nto = \"nats:greet\"";
     let node = sending_to(&collector, &format!("bus = \"{}\"\n{route}", nats.url));
     let home = Home::new();
-    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let token = node.grant(&home.did, &["--read", "0xS:**"]);
     let call = |target: &str| home.cmtp(["call", &node.url(target), "--token", &token]);
     call("0xS:echo").succeeded();
     // No service listens.

@@ -77,7 +77,7 @@ fn only_a_listed_subject_is_a_read() {
     ] {
         shop.rejects(&shop.public.call(line), 405);
     }
-    shop.token = shop.public.scene.node.grant(&shop.public.scene.home.did, &["--scope", "0xS:**"]);
+    shop.token = shop.public.scene.node.grant(&shop.public.scene.home.did, &["--read", "0xS:**"]);
     assert_has(
         &shop.call("0xS:shop:orders:create", &["-d", "x"]).err(),
         &["405", "0xSW:shop:orders:create"],

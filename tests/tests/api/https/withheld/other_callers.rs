@@ -83,7 +83,7 @@ async fn a_signed_request_is_withheld_under_any_target_and_runs_once() {
     let stranger = Caller::new(&scene.node).connect().await;
     let denied = stranger.call(request("0xR:wallet:cards", &[("http-query", CARD)])).await;
     assert_eq!(denied.unwrap().status().0, 403);
-    let scope = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
+    let scope = ["--read", "0xS:**", "--read", "0xR:**", "--write", "0xS:**"];
     let caller = Caller::allowed(&scene.node, &scope);
     let connection = caller.connect().await;
     let query = ("http-query", CARD);

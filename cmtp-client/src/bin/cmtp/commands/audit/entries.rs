@@ -19,18 +19,6 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// The earlier form of `cmtp audit entries -n`.
-#[derive(Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Tail {
-    /// Number of entries, 1 to 1000000.
-    #[arg(short = 'n', long = "lines", value_name = "COUNT", default_value_t = 20,
-        value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    count: u32,
-    #[command(flatten)]
-    selection: Selection,
-}
-
 /// List the entries of a journal, including changes of keys, API keys, policies and configuration.
 ///
 /// For one line per request, use `cmtp audit search`. Here, each line has index, time, type, status,
@@ -59,7 +47,7 @@ pub(crate) struct Entries {
 
 /// The journal to read, and the filters.
 #[derive(Args)]
-pub(crate) struct Selection {
+struct Selection {
     /// A node's data directory, or an archive [default: that of cmtpd]
     #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_node_data(), hide_default_value = true)]
     source: PathBuf,
@@ -99,12 +87,6 @@ pub(crate) struct Selection {
     /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
-}
-
-impl Tail {
-    pub(crate) fn run(self) -> Outcome {
-        Entries { count: Some(self.count), selection: self.selection, text: None }.run()
-    }
 }
 
 impl Entries {

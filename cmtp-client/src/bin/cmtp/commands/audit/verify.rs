@@ -114,7 +114,7 @@ pub(crate) struct Verify {
     vkey: Option<VerifierKey>,
     /// Witnesses that must have cosigned the checkpoint: a file of `witness`, `group` and `quorum`
     /// lines. For access rules, see --policies.
-    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
+    #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<String>,
     /// Re-evaluate policy decisions against the policies in the journal, and those in DIR.
     ///

@@ -56,7 +56,7 @@ pub(crate) struct Import {
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Number of messages in flight, 1 to 256. More than one is faster, but may reorder events.
-    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
 }
 

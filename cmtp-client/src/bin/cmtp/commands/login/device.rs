@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use cmtp_client::{entropy, outside_nonce, printable, text};
-use cmtp_codec::session::v1::DeviceFlow;
+use cmtp_codec::session::DeviceFlow;
 use cmtp_codec::{Digest, PublicKey};
 use data_encoding::BASE64URL_NOPAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use cmtp_client::program::Shutdown;
 use cmtp_client::{PrintableJson, printable};
-use cmtp_codec::session::LoginText;
-use cmtp_codec::session::v1::IrmaSession;
+use cmtp_codec::session::{IrmaSession, LoginText};
 use http::Uri;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::program::Shutdown;
 use cmtp_client::{Connection, printable};
-use cmtp_codec::session::v1::Ask;
+use cmtp_codec::session::Ask;
 
 use super::irma::IrmaLogin;
 use super::provider_http::ProviderHttp;

@@ -28,7 +28,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long, value_name = "COMMAND", requires = "group")]
     run: Option<String>,
     /// Number of events to process at once, 1 to 1000.
-    #[arg(long, alias = "at-once", value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     concurrency: u16,
     /// Make an event a dead letter after this many tries. A try that kills the member counts too.
     #[arg(long, value_name = "NUMBER", requires = "run", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]

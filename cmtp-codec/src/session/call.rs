@@ -1,8 +1,9 @@
-//! The `call` message of handshake version 1, which says how to obtain a provider's token.
+//! The `call` message of the handshake. From version 1, it also says how to obtain a provider's token.
 
+use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
-use super::messages::{self, Message, Random, did};
+use super::messages::{Message, Random, check_safe_integers, did};
 use crate::key::PublicKey;
 use crate::object::{non_null_object, objects};
 
@@ -91,6 +92,9 @@ impl Message for Call {
         if self.version == 0 && self.asks.iter().any(Ask::has_flow) {
             return Err("asks: irma and device need version 1");
         }
-        messages::check_call(self.version, self.asks.len())
+        match self.asks.len() as u64 {
+            0..=limits::SESSION_ASKS_MAX => check_safe_integers(&[self.version]),
+            _ => Err("asks: too many"),
+        }
     }
 }
