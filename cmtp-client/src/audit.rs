@@ -40,8 +40,6 @@ use cmtp_codec::log::{
 use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 
-#[doc(hidden)]
-pub use crate::audit::archived::archived_inclusion_proof;
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 #[doc(hidden)]
 pub use crate::audit::checkpoints::{keep_archived, keep_roster, kept_roster, roster_file};

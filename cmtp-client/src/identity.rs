@@ -25,7 +25,6 @@ use zeroize::Zeroizing;
 /// use cmtp_client::Identity;
 ///
 /// let identity = Identity::ephemeral()?;
-/// assert!(identity.is_ephemeral());
 /// assert!(identity.did().to_string().starts_with("did:key:z6Mk"));
 /// # Ok::<(), cmtp_client::IdentityError>(())
 /// ```
@@ -35,7 +34,6 @@ pub struct Identity {
     names: hmac::Key,
     seals_files: bool,
     recovery: Option<RecoveryCommitment>,
-    ephemeral: bool,
 }
 
 impl Identity {
@@ -48,7 +46,7 @@ impl Identity {
         // The library's error has no details to preserve.
         let filled = rand::fill(&mut *seed);
         filled.map_err(|Unspecified| SignatureError::Mismatch)?;
-        Ok(Self { ephemeral: true, ..Self::from_seed(&seed)? })
+        Self::from_seed(&seed)
     }
 
     /// Creates an identity from a 32-byte seed (RFC 8032 section 5.1.5).
@@ -58,18 +56,12 @@ impl Identity {
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, IdentityError> {
         let names = hmac::Key::new(hmac::HMAC_SHA256, seed);
         let key = SigningKey::from_seed(seed)?;
-        let (recovery, seals_files, ephemeral) = (None, false, false);
-        Ok(Self { key, names, seals_files, recovery, ephemeral })
+        Ok(Self { key, names, seals_files: false, recovery: None })
     }
 
     /// Returns the public key, which displays as a DID.
     pub const fn did(&self) -> PublicKey {
         self.key.public()
-    }
-
-    /// Returns whether the identity came from [`Identity::ephemeral`].
-    pub const fn is_ephemeral(&self) -> bool {
-        self.ephemeral
     }
 
     /// Derives a stable file name of 32 hexadecimal digits from this persona and `what`.
@@ -165,8 +157,7 @@ impl Identity {
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, ephemeral, .. } = self;
-        f.debug_struct("Identity").field("key", key).field("ephemeral", ephemeral).finish()
+        f.debug_struct("Identity").field("key", &self.key).finish()
     }
 }
 

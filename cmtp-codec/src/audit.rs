@@ -37,7 +37,7 @@ use crate::audit::messages::Messages;
 use crate::audit::peer_keys::PeerKeys;
 pub use crate::audit::pruned::Pruned;
 use crate::audit::receipts::{CallerReceipts, End};
-pub use crate::audit::report::{read_report, sign_report};
+pub use crate::audit::report::sign_report;
 pub use crate::audit::summary::{Check, Grades, Restore, Summary};
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;

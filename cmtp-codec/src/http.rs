@@ -32,7 +32,7 @@ pub use self::headers::{
     Headers, HeadersTooLarge, RepeatedHeader, check_repeats, header_name, is_always_secret,
     is_dropped, is_listed_not_secret, is_reserved, is_secret, is_signature, with_hyphens,
 };
-pub use self::link::{link_references, link_urls};
+pub use self::link::link_references;
 pub use self::listed::PathList;
 pub use self::look::Look;
 pub use self::mcp::{McpCall, McpEndpoint, McpEndpointError, McpError, McpHead};

@@ -21,7 +21,7 @@ pub use crate::log::levels::{Levels, Tile};
 pub use crate::log::note::{NoteKind, NoteSigner, VerifierKey, VerifierKeyError};
 pub use crate::log::policy::{Cosigned, Policy, PolicyError, PolicyErrorKind};
 pub use crate::log::proof::{LogProof, LogProofError};
-pub use crate::log::tile::{bundle, read_bundle, tile_at, tile_path};
+pub use crate::log::tile::{bundle, read_bundle, tile_path};
 
 /// Returns the origin line of a node's log. `number` is 0 for the first log and increases by one
 /// for each successor.

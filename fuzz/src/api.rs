@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use cmtp_codec::http::{
     ApiName, ApiPath, Headers, Secrets, header_name, is_reserved, is_secret, is_signature,
-    link_urls,
+    link_references,
 };
 use cmtp_codec::{Field, Fqmn, Frame, FrameReader};
 
@@ -98,16 +98,18 @@ fn is_harmless(segment: &[u8]) -> bool {
 }
 
 fn check_links(value: &str) {
-    let urls = link_urls(value);
+    let mut urls = link_references(value);
     assert!(urls.windows(2).all(|pair| pair[0].end < pair[1].start));
+    // The others are anchors.
+    urls.retain(|url| value[..url.start].ends_with('<'));
     for url in &urls {
-        assert!(value[..url.start].ends_with('<') && value[url.end..].starts_with('>'));
+        assert!(value[url.end..].starts_with('>'));
         assert!(!value[url.clone()].contains('>'));
     }
     // The same text is no link in a quoted parameter, and hides none that follows.
     let quoted = value.replace('\\', r"\\").replace('"', r#"\""#);
     let header = format!(r#"</a>; title="{quoted}", </b>"#);
-    let urls: Vec<_> = link_urls(&header).into_iter().map(|url| &header[url]).collect();
+    let urls: Vec<_> = link_references(&header).into_iter().map(|url| &header[url]).collect();
     assert_eq!(urls, ["/a", "/b"]);
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use cmtp_codec::audit::{Auditor, read_report};
+use cmtp_codec::audit::Auditor;
 use cmtp_codec::bit_flip::flip;
 use cmtp_codec::journal::{
     Commit, EncryptionKeys, Hidden, Record, framed, redacted, repair_commit, repair_from,
@@ -14,7 +14,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use crate::node::NODE;
 use crate::stored::reseal;
 
-/// Parses bytes as a report, a log bundle, a commit body, and a stored message that is prefixed
+/// Parses bytes as a log bundle, a commit body, and a stored message that is prefixed
 /// with the position and bit of a mutation.
 ///
 /// - A bundle that parses encodes to the same bytes.
@@ -23,11 +23,6 @@ use crate::stored::reseal;
 ///   process and its clock. A flipped bit in its record or entry is reported at its own index.
 /// - `[JRN-7]` A flipped bit in the encoded commit is repaired. A repair of any other bytes gives a whole commit.
 pub fn audit(data: &[u8]) {
-    if let Ok(note) = std::str::from_utf8(data)
-        && let Some((_, lines)) = read_report(note)
-    {
-        assert!(note.contains(lines));
-    }
     if let Some(entries) = read_bundle(data) {
         assert_eq!(bundle(&entries), data);
     }

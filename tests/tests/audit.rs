@@ -105,10 +105,9 @@ fn running_node_and_its_archive_are_sound() {
     assert_eq!(exit, Some(0), "the node was called before, and so is known: {view:#}");
     assert!(view["counts"]["messages"].as_u64() >= Some(20), "{view:#}");
     let note = fs::read_to_string(&report).expect("a report");
-    let (auditor, lines) = cmtp_codec::audit::read_report(&note).expect("its signature holds");
-    assert_eq!(auditor.to_string(), home.did);
-    assert!(lines.starts_with("node did:key:"), "{note}");
-    assert!(lines.contains("\nverdict sound\nentries "), "{note}");
+    assert!(note.starts_with("cmtp audit report v0\nnode did:key:"), "{note}");
+    assert!(note.contains("\nverdict sound\nentries "), "{note}");
+    assert!(note.contains(&format!("\n\n\u{2014} {} ", home.did)), "{note}");
 }
 
 #[test]

@@ -186,11 +186,11 @@ async fn unauthenticated_requests_are_not_handled() {
     for (envelope, code, rejection) in table {
         let found = scene.error(&envelope).await;
         assert_eq!(found, (code.to_owned(), rejection.to_string()));
-        assert_eq!(running.counts().rejected_for(rejection), 1, "{rejection}");
+        assert!(running.counts().rejected.contains(&(rejection, 1)), "{rejection}");
     }
     let garbage = node.send_bytes(SUBJECT, Bytes::from_static(b"{}")).await.unwrap();
     assert_eq!(error_of(&garbage).unwrap().0, "400");
-    assert_eq!(running.counts().rejected_for(Rejection::Malformed), 2);
+    assert!(running.counts().rejected.contains(&(Rejection::Malformed, 2)));
     assert_eq!(ran.load(Ordering::SeqCst), 1);
     running.drain().await.unwrap();
 }

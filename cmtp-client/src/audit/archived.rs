@@ -8,10 +8,10 @@ use cmtp_codec::Verified;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::journal::{Base, Commit};
-use cmtp_codec::log::{LogProof, SignedCheckpoint};
+use cmtp_codec::log::SignedCheckpoint;
 use cmtp_spec::SECOND;
 
-use crate::archive::{ArchiveError, NodeArchive, PartReader, Seeker};
+use crate::archive::{ArchiveError, NodeArchive, PartReader};
 use crate::audit::checkpoints::{self, sort_key};
 use crate::audit::journal::{Journal, Next};
 use crate::audit::{Audit, AuditError, AuditOptions, LogSource, first_key_list};
@@ -188,11 +188,6 @@ fn needs_checkpoint(archive: &NodeArchive) -> bool {
     archive.listed.as_ref().is_none_or(|node| {
         node.state == NodeState::Active && clock::now().abs_diff(node.since) > UPLOAD_TIME
     })
-}
-
-/// Returns an unverified inclusion proof of entry `index`, under the archive's last checkpoint.
-pub fn archived_inclusion_proof(archive: &NodeArchive, index: u64) -> Option<LogProof> {
-    Seeker::new(archive.clone()).inclusion_proof(index)
 }
 
 fn unless_damaged<T>(read: Result<Option<T>, ArchiveError>) -> Result<Option<T>, ArchiveError> {

@@ -234,11 +234,6 @@ impl Keyring {
         self.passphrase.is_some()
     }
 
-    /// Returns whether the keyring has a root to derive personas from.
-    pub const fn has_root(&self) -> bool {
-        self.root.is_some()
-    }
-
     /// Returns the personas in the order in which they were added.
     pub fn personas(&self) -> &[Persona] {
         &self.personas

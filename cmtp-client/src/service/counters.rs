@@ -22,14 +22,6 @@ pub struct Counts {
     pub rejected: [(Rejection, u64); Rejection::ALL.len()],
 }
 
-impl Counts {
-    /// Returns the number of requests rejected for `reason`.
-    pub fn rejected_for(&self, reason: Rejection) -> u64 {
-        let found = self.rejected.iter().find(|(rejection, _)| *rejection == reason);
-        found.map_or(0, |(_, count)| *count)
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) answered: AtomicU64,

@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64;
 
-use crate::key::{PublicKey, Signature, SigningKey};
+use crate::key::SigningKey;
 use crate::log::{NoteKind, VerifierKey, VerifierKeyError};
 
 /// Signs `lines` as an audit report.
@@ -19,22 +19,6 @@ pub fn sign_report(lines: &str, key: &SigningKey) -> Result<String, VerifierKeyE
     Ok(format!("{text}\n{DASH}{} {}\n", by.name(), BASE64.encode(&bytes)))
 }
 
-/// Verifies a report and returns its signer and lines, or `None` if it is malformed or altered.
-pub fn read_report(note: &str) -> Option<(PublicKey, &str)> {
-    let (text, signature) = note.rsplit_once(&format!("\n\n{DASH}"))?;
-    let (name, bytes) = signature.strip_suffix('\n')?.split_once(' ')?;
-    let key: PublicKey = name.parse().ok()?;
-    let by = VerifierKey::new(name, NoteKind::Ed25519, key).ok()?;
-    let bytes = BASE64.decode(bytes.as_bytes()).ok()?;
-    let (id, signature) = bytes.split_first_chunk::<4>()?;
-    let signature = Signature(signature.try_into().ok()?);
-    let signed = note.get(..text.len() + 1)?;
-    let lines = text.strip_prefix(FIRST_LINE)?.strip_prefix('\n')?;
-    let is_good =
-        *id == by.id().to_be_bytes() && key.verify_bytes(signed.as_bytes(), &signature).is_ok();
-    is_good.then_some((key, lines))
-}
-
 const FIRST_LINE: &str = "cmtp audit report v0";
 /// Prefix of a signature line in a note.
 const DASH: &str = "\u{2014} ";
@@ -43,20 +27,20 @@ const DASH: &str = "\u{2014} ";
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+    use crate::key::Signature;
 
     #[test]
-    fn report_verifies_only_if_unchanged() {
+    fn a_report_is_a_signed_note() {
         // [AUD-12]
         let key = SigningKey::from_seed(&[5; 32]).unwrap();
         let note = sign_report("verdict sound\nentries 5\n", &key).unwrap();
-        assert_eq!(read_report(&note), Some((key.public(), "verdict sound\nentries 5")));
-        let other = SigningKey::from_seed(&[6; 32]).unwrap().public().to_string();
-        for (from, to) in
-            [("5", "6"), ("report v0", "report v1"), (&key.public().to_string(), &other)]
-        {
-            assert_eq!(read_report(&note.replacen(from, to, 1)), None, "{from}");
-        }
-        assert_eq!(read_report(note.trim_end()), None);
-        assert_eq!(read_report(""), None);
+        let text = "cmtp audit report v0\nverdict sound\nentries 5\n";
+        let line = note.strip_prefix(&format!("{text}\n\u{2014} {} ", key.public())).unwrap();
+        let bytes = BASE64.decode(line.strip_suffix('\n').unwrap().as_bytes()).unwrap();
+        let (id, signature) = bytes.split_at(4);
+        let by = VerifierKey::new(key.public().to_string(), NoteKind::Ed25519, key.public());
+        assert_eq!(id, by.unwrap().id().to_be_bytes());
+        let signature = Signature(signature.try_into().unwrap());
+        assert!(key.public().verify_bytes(text.as_bytes(), &signature).is_ok());
     }
 }

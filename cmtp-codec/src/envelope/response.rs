@@ -55,11 +55,6 @@ impl BusAnswer {
     pub const fn layer(&self) -> &Layer {
         &self.layer
     }
-
-    /// Consumes the response and returns the serve layer.
-    pub fn into_layer(self) -> Layer {
-        self.layer
-    }
 }
 
 impl Unverified<BusAnswer> {

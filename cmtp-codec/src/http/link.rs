@@ -2,13 +2,6 @@
 
 use std::ops::Range;
 
-/// Returns the positions of the links' targets, without their angle brackets.
-pub fn link_urls(value: &str) -> Vec<Range<usize>> {
-    let mut urls = link_references(value);
-    urls.retain(|url| value[..url.start].ends_with('<'));
-    urls
-}
-
 /// Returns the positions of the links' targets and of their quoted `anchor` parameters, in order.
 pub fn link_references(value: &str) -> Vec<Range<usize>> {
     let (mut urls, mut target, mut quote) = (Vec::new(), None, None);
@@ -48,7 +41,7 @@ mod tests {
     #[test]
     fn links_in_quoted_parameters_are_skipped() {
         let value = r#"<http://a/?q="x">; title="\"<no>", </b>; anchor="/c"; rel=next"#;
-        let urls: Vec<_> = link_urls(value).into_iter().map(|url| &value[url]).collect();
-        assert_eq!(urls, [r#"http://a/?q="x""#, "/b"]);
+        let urls: Vec<_> = link_references(value).into_iter().map(|url| &value[url]).collect();
+        assert_eq!(urls, [r#"http://a/?q="x""#, "/b", "/c"]);
     }
 }

@@ -9,37 +9,16 @@ use crate::receipt::Entry;
 /// Unlike the paths of `tlog_tiles`, it omits the height. A data tile maps to an entry bundle.
 ///
 /// ```
-/// use cmtp_codec::log::{tile_at, tile_path};
+/// use cmtp_codec::log::tile_path;
 /// use tlog_tiles::Tile;
 ///
 /// let tile = Tile::new(8, 1, 1_234, 5, false);
 /// assert_eq!(tile_path(&tile), "tile/1/x001/234.p/5");
-/// assert_eq!(tile_at("tile/1/x001/234.p/5"), Some(tile));
 /// ```
 pub fn tile_path(tile: &Tile) -> String {
     let path = tile.path();
     let (from, to) = if tile.is_data() { (WITH_DATA, ENTRIES) } else { (WITH_HEIGHT, TILES) };
     path.replacen(from, to, 1)
-}
-
-/// Parses a tile path. Returns `None` unless [`tile_path`] would produce exactly this text.
-pub fn tile_at(path: &str) -> Option<Tile> {
-    let (prefix, rest) = match path.strip_prefix(ENTRIES) {
-        Some(rest) => (WITH_DATA, rest),
-        None => (WITH_HEIGHT, path.strip_prefix(TILES)?),
-    };
-    // `tlog_tiles` panics on a width of 0.
-    let has_no_width = rest.rsplit_once(".p/").is_some_and(|(_, width)| width.starts_with('0'));
-    if rest.len() > PATH_MAX || has_no_width {
-        return None;
-    }
-    // A level has two digits at most, and is at most 63.
-    let level = rest.split('/').next().and_then(|level| level.parse::<u8>().ok());
-    if prefix == WITH_HEIGHT && level.is_none_or(|level| level > LEVEL_MAX) {
-        return None;
-    }
-    let tile = Tile::from_path(&format!("{prefix}{rest}")).ok()?;
-    (tile_path(&tile) == path).then_some(tile)
 }
 
 /// Encodes entries as a bundle, each with a length prefix.
@@ -71,9 +50,6 @@ const WITH_DATA: &str = "tile/8/data/";
 const FULL: usize = 256;
 /// The length prefix of an entry: 68 as a big-endian `u16`.
 const LENGTH: [u8; 2] = [0, Entry::LENGTH as u8];
-const LEVEL_MAX: u8 = 63;
-/// Enough for a 64-bit tile number and a width. Longer paths are rejected without parsing.
-const PATH_MAX: usize = 44;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -81,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_follow_tlog_tiles_and_are_canonical() {
+    fn paths_follow_tlog_tiles() {
         // [LOG-6]
         for (tile, path) in [
             (Tile::new(8, 0, 0, 256, false), "tile/0/000"),
@@ -91,37 +67,6 @@ mod tests {
             (Tile::new(8, 0, 5, 255, true), "tile/entries/005.p/255"),
         ] {
             assert_eq!(tile_path(&tile), path);
-            assert_eq!(tile_at(path), Some(tile));
-        }
-        let long = format!("tile/0/{}", "x001/".repeat(20));
-        for bad in [
-            "",
-            "tile/",
-            "tile/0",
-            "tile/0/",
-            "tile/0/0",
-            "tile/0/0000",
-            "tile/00/000",
-            "tile/64/000",
-            "tile/0/x000/001",
-            "tile/0/000.p/0",
-            "tile/0/000.p/00",
-            "tile/0/000.p/256",
-            "tile/0/000.p/01",
-            "tile/0/000.p/",
-            "tile/8/0/000",
-            "tile/data/000",
-            "tile/entries/5",
-            "tile/entries/000.p/0",
-            "tile/entries/0/000",
-            "tile/0/../000",
-            "/tile/0/000",
-            "tile/-1/000",
-            "tile/255/000",
-            "tile/+1/000",
-            &long,
-        ] {
-            assert_eq!(tile_at(bad), None, "{bad}");
         }
     }
 

@@ -186,7 +186,7 @@ impl Node {
         let answer = BusAnswer::decode(envelope, 1 << 20).unwrap();
         let (answer, chain) = answer.verify(sent.chain, proof).unwrap();
         assert_eq!(chain.length(), sent.chain.length() + 1);
-        answer.into_inner().into_layer()
+        answer.layer().clone()
     }
 
     /// Sends a request and expects a layer in reply.

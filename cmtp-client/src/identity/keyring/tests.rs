@@ -34,7 +34,7 @@ fn keyring_is_stored_and_not_overwritten_by_accident() {
     assert_eq!(dids(&made), dids(&loaded));
     assert_eq!(loaded.persona(None).unwrap().name().as_str(), "work");
     assert_eq!(loaded.identity(None).unwrap().did(), dids(&loaded)[1]);
-    assert!(!loaded.identity(Some("main")).unwrap().is_ephemeral());
+    assert_eq!(loaded.identity(Some("main")).unwrap().did(), dids(&loaded)[0]);
 
     let again = Keyring::create(&home, None, Existing::Keep).unwrap_err();
     assert!(matches!(again, KeyringError::Exists { .. }));
