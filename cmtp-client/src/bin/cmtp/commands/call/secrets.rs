@@ -4,7 +4,7 @@ use anyhow::{Context, anyhow, ensure};
 use cmtp_client::{Answer, Identity, Pending, Request};
 use cmtp_codec::http::{RouteDescription, Secrets, header_name, is_always_secret, is_secret};
 use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::{Opcode, Status, binding};
+use cmtp_spec::{Opcode, binding};
 use serde::Deserialize;
 
 use crate::terminal::say;
