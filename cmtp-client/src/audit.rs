@@ -54,7 +54,7 @@ use crate::audit::log::LogReader;
 pub use crate::audit::log::inclusion_proof;
 use crate::audit::order::WriteChecker;
 pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows, search_rows};
-pub use crate::audit::text::{RecordSearch, record_links};
+pub use crate::audit::text::record_links;
 use crate::audit::workers::{Batch, Workers};
 use crate::home::Home;
 

@@ -79,7 +79,7 @@ impl Connection {
     }
 
     /// Returns the method by which the node was authenticated.
-    pub fn trusted_by(&self) -> TrustedBy {
+    pub(crate) fn trusted_by(&self) -> TrustedBy {
         self.wire().trusted_by
     }
 
@@ -247,7 +247,7 @@ impl KnownNodes {
     ///
     /// # Errors
     /// [`KnownNodesError::Io`].
-    pub fn remember(
+    pub(crate) fn remember(
         &mut self,
         host: &str,
         port: u16,

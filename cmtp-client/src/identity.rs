@@ -67,7 +67,7 @@ impl Identity {
     /// Derives a stable file name of 32 hexadecimal digits from this persona and `what`.
     ///
     /// Start `what` with a purpose label, so that two purposes never share a file.
-    pub fn file_name(&self, what: &[&[u8]]) -> String {
+    pub(crate) fn file_name(&self, what: &[&[u8]]) -> String {
         // [IDY-8] File names MUST NOT reveal the persona.
         HEXLOWER.encode(&self.derive(FILE_NAMES, what))
     }

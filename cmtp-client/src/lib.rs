@@ -153,6 +153,6 @@ pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen, UntrustedLog};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::trust::known_peers::{KnownPeers, KnownPeersError};
-pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
+pub use crate::trust::{KnownNode, Trust, Untrusted};
 pub use crate::url::peer::{PeerRef, PeerRefError};
 pub use crate::url::{NodeUrl, UrlError};

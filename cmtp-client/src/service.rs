@@ -180,7 +180,7 @@ impl Service {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start_on(self, client: async_nats::Client) -> Result<Running, StartError> {
+    pub(crate) async fn start_on(self, client: async_nats::Client) -> Result<Running, StartError> {
         if self.nodes.is_empty() {
             return Err(StartError::NoNode);
         }

@@ -65,7 +65,7 @@ pub struct KnownNode {
 /// The method by which a node was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum TrustedBy {
+pub(crate) enum TrustedBy {
     /// The root key matches the pin.
     Pin,
     /// The node was seen at this address before.

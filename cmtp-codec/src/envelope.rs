@@ -323,7 +323,7 @@ pub enum EnvelopeError {
 
 impl Tag {
     /// Returns the authentication scheme.
-    pub const fn scheme(&self) -> BusAuth {
+    pub(crate) const fn scheme(&self) -> BusAuth {
         match self {
             Self::None => BusAuth::NONE,
             Self::Mac(_) => BusAuth::MAC,

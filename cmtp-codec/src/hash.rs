@@ -44,7 +44,7 @@ impl fmt::Debug for Salt {
 }
 
 /// Returns P, the leaf hash of all public fields.
-pub fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
+pub(crate) fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
     let mut image = Preimage::<LONG>::new(tags::PUBLIC_LEAF);
     image.bytes(&salt.0);
     image.bytes(&count16(fields.len()).to_be_bytes());
@@ -63,7 +63,10 @@ pub fn private_leaf(salt: &Salt, field: &Field) -> Digest {
 }
 
 /// Returns R, the root hash over a layer's public leaf and private leaves, in that order.
-pub fn fields_root(public: Digest, private: impl ExactSizeIterator<Item = Digest>) -> Digest {
+pub(crate) fn fields_root(
+    public: Digest,
+    private: impl ExactSizeIterator<Item = Digest>,
+) -> Digest {
     let mut image = Preimage::<LONG>::new(tags::FIELDS_ROOT);
     image.bytes(&count32(private.len() + 1).to_be_bytes());
     image.bytes(&public.0);

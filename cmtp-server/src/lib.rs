@@ -114,8 +114,7 @@ pub use crate::{
     builtin::operator::{ActiveSettings, NodeSession, NodeStatus, SessionPage},
     cluster::backup::back_up,
     cluster::restore::{
-        RestoreError, RestoreOptions, Restored, replaced_data, restore, restore_from_archive,
-        restore_with,
+        RestoreError, RestoreOptions, Restored, restore, restore_from_archive, restore_with,
     },
     config::{
         ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED, PEERS,
@@ -123,7 +122,6 @@ pub use crate::{
     },
     node::archive::ArchiveState,
     node::backup::{BackedUp, BackupError},
-    node::erase_closed::erase_closed,
     node::repair::{RepairError, repair_journal},
     storage::index::{IndexCheck, check_index},
     storage::journal::{

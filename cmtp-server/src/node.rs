@@ -112,7 +112,7 @@ impl Node {
     }
 
     /// Returns the counts of rejections before a token was accepted.
-    pub fn refusals(&self) -> &Refusals {
+    pub(crate) fn refusals(&self) -> &Refusals {
         &self.pipeline.unauthenticated.refusals
     }
 

@@ -75,7 +75,7 @@ impl Refusal {
 
     /// Replaces the remedy.
     #[must_use]
-    pub const fn with_remedy(mut self, remedy: Remedy) -> Self {
+    pub(crate) const fn with_remedy(mut self, remedy: Remedy) -> Self {
         self.remedy = Some(remedy);
         self
     }

@@ -100,8 +100,6 @@ pub struct Reply {
     pub fields: Vec<Field>,
     /// The body.
     pub body: Option<Bytes>,
-    /// An action to run once the response to a write is journaled.
-    pub effect: Option<Effect>,
     /// A stream that follows the body. Setting it makes this a streamed response.
     pub segments: Option<Segments>,
     /// The layer of a layered service, which replaces all of the fields above.
@@ -121,26 +119,10 @@ pub struct Served {
 /// cancellation to the service.
 pub type Segments = BoxStream<'static, Result<Bytes, Refusal>>;
 
-/// The effect of a write on the node itself, deferred until the write is durable.
-///
-/// An effect that is dropped without being applied never happens.
-pub struct Effect(Box<dyn FnOnce() + Send>);
-
-impl Effect {
-    /// Creates an effect that runs `apply`, which must not fail.
-    pub fn new(apply: impl FnOnce() + Send + 'static) -> Self {
-        Self(Box::new(apply))
-    }
-
-    pub(crate) fn apply(self) {
-        (self.0)();
-    }
-}
-
 impl Reply {
     /// Creates a reply without fields or body.
     pub const fn empty(status: Status) -> Self {
-        Self { status, fields: Vec::new(), body: None, effect: None, segments: None, served: None }
+        Self { status, fields: Vec::new(), body: None, segments: None, served: None }
     }
 
     /// Creates a streamed `text/plain` reply.

@@ -139,7 +139,7 @@ impl Witness {
     ///
     /// # Errors
     /// [`Refused`] if the checkpoint is not cosigned. Nothing has changed in that case.
-    pub fn add_checkpoint(&self, body: &str, now: u64) -> Result<String, Refused> {
+    pub(crate) fn add_checkpoint(&self, body: &str, now: u64) -> Result<String, Refused> {
         let growth = Growth::parse_foreign(body)?;
         let claimed = growth.checkpoint.untrusted();
         let keys = self.keys_of(&claimed.origin);
@@ -178,7 +178,7 @@ impl Witness {
     }
 
     /// Returns the last cosigned checkpoint of the log that has this name in URLs.
-    pub fn checkpoint(&self, name: &str) -> Option<String> {
+    pub(crate) fn checkpoint(&self, name: &str) -> Option<String> {
         let logs = self.logs.read();
         logs.get(name)?.store.note()
     }

@@ -238,7 +238,7 @@ impl NodeArchive {
     }
 
     /// Returns whether a release with the first format of summaries has stored any.
-    pub fn has_older_summaries(&self) -> Result<bool, ArchiveError> {
+    pub(crate) fn has_older_summaries(&self) -> Result<bool, ArchiveError> {
         Ok(!self.records.list_as("summaries", "", 1, |_| Some(()))?.is_empty())
     }
 

@@ -37,9 +37,9 @@ impl Shelf {
 
 impl Part {
     /// The directory of the heads.
-    pub const HEADS: &'static str = "heads";
+    pub(crate) const HEADS: &'static str = "heads";
     /// The directory of the summaries. Each of their formats has its own, so that releases can share a fleet.
-    pub const SUMMARIES: &'static str = "summaries-2";
+    pub(crate) const SUMMARIES: &'static str = "summaries-2";
 
     /// Returns the name of its object. Names sort by `end`, so one listing finds the part of an entry.
     pub fn name(self, shelf: Shelf) -> String {
@@ -67,7 +67,7 @@ impl Part {
     }
 
     /// Returns the size of its keys in bytes.
-    pub fn keys_length(self) -> u64 {
+    pub(crate) fn keys_length(self) -> u64 {
         (self.end - self.first).saturating_mul(EncryptionKeys::LENGTH as u64)
     }
 

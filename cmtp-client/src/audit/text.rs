@@ -11,7 +11,7 @@ use cmtp_view::{SearchBudget, SearchGap, TextSearch};
 ///
 /// It holds at most 128 MiB of the bodies of open messages.
 #[derive(Debug)]
-pub struct RecordSearch<'a> {
+pub(crate) struct RecordSearch<'a> {
     text: &'a str,
     ignores_case: bool,
     /// The search before a message's first layer. It is made on first use, because `new` is `const`.
@@ -44,7 +44,7 @@ pub(super) struct Searched {
 
 impl<'a> RecordSearch<'a> {
     /// Starts a search for `text`. An accented letter matches as one code point and as two.
-    pub const fn new(text: &'a str) -> Self {
+    pub(crate) const fn new(text: &'a str) -> Self {
         Self {
             text,
             ignores_case: false,
@@ -89,19 +89,19 @@ impl<'a> RecordSearch<'a> {
 
     /// Ignores the difference between upper and lower case.
     #[must_use]
-    pub fn ignore_case(self) -> Self {
+    pub(crate) fn ignore_case(self) -> Self {
         Self { ignores_case: true, start: None, ..self }
     }
 
     /// Searches the next record of a message, which is at `index`. Returns whether the text ends in it.
     /// Text that needs decoding may be reported with a later record.
-    pub fn push(&mut self, index: u64, record: &Record) -> bool {
+    pub(crate) fn push(&mut self, index: u64, record: &Record) -> bool {
         self.search(index, record, None).is_found
     }
 
     /// Ends the search. Returns the number of messages that may have the text, although no record of
     /// theirs was reported.
-    pub fn unsearched(self) -> usize {
+    pub(crate) fn unsearched(self) -> usize {
         let mut count = self.unsearched;
         for mut message in self.open.into_values().filter(|it| !it.has_text) {
             let Searched { is_found, gap } = message.end();

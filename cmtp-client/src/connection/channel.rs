@@ -281,7 +281,7 @@ impl Channel {
     ///
     /// # Errors
     /// As [`Channel::send`].
-    pub async fn send_until_answered(
+    pub(crate) async fn send_until_answered(
         &self,
         request: &PreparedRequest,
         timeout: Duration,

@@ -390,13 +390,6 @@ impl Gateway {
     pub fn broken_log(&self) -> Option<&LogBroken> {
         self.context.backend.remote()?.broken_log()
     }
-
-    /// Marks the node's log as inconsistent, so that all further requests fail with 502.
-    pub fn mark_log_broken(&self, broken: Arc<LogBroken>) {
-        if let Some(node) = self.context.backend.remote() {
-            node.mark_log_broken(broken);
-        }
-    }
 }
 
 impl AsRef<ErrorLog> for Gateway {

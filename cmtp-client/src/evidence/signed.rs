@@ -75,7 +75,7 @@ impl SignedStatement {
 
 impl Credentials {
     /// Returns the certificates, starting with the signer's.
-    pub fn chain(&self) -> Vec<Certificate> {
+    pub(crate) fn chain(&self) -> Vec<Certificate> {
         [&self.signer].into_iter().chain(&self.issuers).cloned().collect()
     }
 

@@ -22,7 +22,7 @@ pub enum EvidenceSource {
 
 impl EvidenceSource {
     /// Returns whether it may have made `seal`.
-    pub async fn may_have_signed(&self, seal: &Seal) -> bool {
+    pub(crate) async fn may_have_signed(&self, seal: &Seal) -> bool {
         match self {
             Self::Quic(channel) => {
                 channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())

@@ -174,7 +174,7 @@ impl HttpsNode {
     }
 
     /// Returns whether a key list is of the pinned node, or of a node of the pinned fleet.
-    pub fn is_signer(&self, keys: &KeyList) -> bool {
+    pub(crate) fn is_signer(&self, keys: &KeyList) -> bool {
         match self.0.pin {
             Pin::Node(root) => keys.root == root,
             Pin::Fleet(fleet) => Certificate::of(keys).is_some_and(|it| it.fleet == fleet),

@@ -159,7 +159,7 @@ impl ProvedResponse {
 
     /// [INL-5] Returns the first way in which the recorded request differs from the one that was sent. Only the
     /// response in [`HttpsError::Unusable`] has one.
-    pub fn mismatch(&self) -> Option<&str> {
+    pub(crate) fn mismatch(&self) -> Option<&str> {
         self.comparison.mismatch.as_deref()
     }
 

@@ -247,11 +247,6 @@ impl Keyring {
         Ok(&self.personas[self.index_of(name)?])
     }
 
-    /// Returns whether `persona` is the default.
-    pub fn is_default(&self, persona: &Persona) -> bool {
-        self.personas[self.default].name == persona.name
-    }
-
     /// Makes the named persona the default.
     ///
     /// # Errors

@@ -78,7 +78,7 @@ impl Token {
     }
 
     /// Returns the issue time (`iat`) in seconds since 1970, unverified.
-    pub fn unverified_begin(&self) -> Option<u64> {
+    pub(crate) fn unverified_begin(&self) -> Option<u64> {
         self.unverified_claim("iat")?.as_u64()
     }
 

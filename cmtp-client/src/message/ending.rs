@@ -42,7 +42,7 @@ impl Ending {
     }
 
     /// Returns the last segment of a stream, which has the trailers of a gRPC response.
-    pub const fn last_segment(&self) -> Option<&Layer> {
+    pub(crate) const fn last_segment(&self) -> Option<&Layer> {
         self.last_segment.as_ref()
     }
 

@@ -93,7 +93,7 @@ impl CallError {
 
     /// Returns whether this is a transport failure, after which a stream can be requested again
     /// from where it stopped.
-    pub const fn is_of_connection(&self) -> bool {
+    pub(crate) const fn is_of_connection(&self) -> bool {
         matches!(self, Self::Connection(_) | Self::GoingAway | Self::Reset(_) | Self::Lost)
     }
 

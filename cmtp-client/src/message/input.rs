@@ -34,7 +34,7 @@ pub fn input_channel() -> (InputSender, Arc<InputReceiver>) {
 
 impl InputSender {
     /// Waits for the size that the next piece may have. Returns `None` once the call is over.
-    pub async fn credit(&mut self) -> Option<u64> {
+    pub(crate) async fn credit(&mut self) -> Option<u64> {
         self.credits.recv().await
     }
 
@@ -54,7 +54,7 @@ impl InputSender {
     }
 
     /// Waits until the call is over.
-    pub async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.pieces.closed().await;
     }
 }
@@ -68,7 +68,7 @@ impl InputReceiver {
     }
 
     /// Returns whether a credit was granted, so that the API may have input.
-    pub fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Relaxed)
     }
 

@@ -34,7 +34,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// All reasons.
-    pub const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Malformed,
         Self::OtherNode,
         Self::NotAuthenticated,
@@ -49,7 +49,7 @@ impl Rejection {
     ];
 
     /// Returns the name used in metrics.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",
             Self::OtherNode => "other-node",
@@ -67,7 +67,7 @@ impl Rejection {
 
     /// Returns the code of the NATS micro error that is sent (chapter 11, "A request at the
     /// service").
-    pub const fn status(self) -> Status {
+    pub(crate) const fn status(self) -> Status {
         match self {
             Self::Malformed => Status::BAD_REQUEST,
             Self::OtherNode

@@ -67,7 +67,7 @@ impl Session {
     }
 
     /// Returns whether the token is due for renewal.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         clock::now() >= self.renew_at
     }
 }
@@ -128,7 +128,7 @@ impl Sessions {
     ///
     /// An automatic login then joins a session that the persona already has on another machine,
     /// so that jobs in fresh containers do not each leave one behind.
-    pub fn of_service_account(home: Option<&Home>, persona: Arc<Identity>) -> Self {
+    pub(crate) fn of_service_account(home: Option<&Home>, persona: Arc<Identity>) -> Self {
         let home = home.filter(|home| home.lock().is_ok());
         let store = home.map(|home| SessionStore { home: home.clone(), persona });
         Self { store, is_shared: true, ..Self::default() }

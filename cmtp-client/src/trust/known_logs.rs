@@ -159,7 +159,7 @@ impl KnownLogs {
     ///
     /// # Errors
     /// As [`KnownLogs::last`].
-    pub fn all_in_home(
+    pub(crate) fn all_in_home(
         home: &Home,
         node: &PublicKey,
     ) -> Result<Vec<SignedCheckpoint>, KnownLogsError> {

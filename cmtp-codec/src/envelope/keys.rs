@@ -161,7 +161,7 @@ pub struct AnsweredKeys {
 
 impl SealedKeys {
     /// Size of the ciphertext: two 32-byte keys and the AEAD tag.
-    pub const SEALED: usize = 2 * 32 + 16;
+    pub(crate) const SEALED: usize = 2 * 32 + 16;
 
     /// Signs the response to `asked` with the node's layer key.
     pub fn sign(&self, asked: &Asked, layer_key: &SigningKey) -> Envelope {

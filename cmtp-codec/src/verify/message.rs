@@ -42,7 +42,7 @@ impl Unverified<Message> {
     ///
     /// # Errors
     /// Returns [`Invalid`] with the location of the first failure.
-    pub fn verify_knowing(
+    pub(crate) fn verify_knowing(
         self,
         root: Option<&PublicKey>,
         policy: Option<Arc<Policy>>,

@@ -149,7 +149,7 @@ impl Issuers {
     ///
     /// # Errors
     /// [`IssuerError`] for the first rejected token, or if the tokens can't be merged.
-    pub fn verify_all<'a>(
+    pub(crate) fn verify_all<'a>(
         &self,
         tokens: impl IntoIterator<Item = &'a str>,
         persona: &PublicKey,

@@ -46,7 +46,7 @@ pub fn is_member(data: &Path) -> bool {
 
 /// Returns whether the member in `data` has ever run. After `cluster init`, a running node stays a
 /// single one until it restarts.
-pub fn has_started(data: &Path) -> bool {
+pub(crate) fn has_started(data: &Path) -> bool {
     started_flag(data).exists()
 }
 

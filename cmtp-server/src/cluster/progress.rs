@@ -23,7 +23,7 @@ use crate::storage::cluster::{
 ///
 /// # Errors
 /// [`LagError`] names the cause.
-pub fn wait_for_catch_up(data: &Path) -> Result<u64, LagError> {
+pub(crate) fn wait_for_catch_up(data: &Path) -> Result<u64, LagError> {
     let id = MemberFile::load(data).map_err(no_status)?.id;
     Admin::blocking(data, async |admin| Ok(admin.catch_up(id).await)).map_err(no_status)?
 }
@@ -33,7 +33,7 @@ pub fn wait_for_catch_up(data: &Path) -> Result<u64, LagError> {
 ///
 /// # Errors
 /// [`ClusterError`] if the member in `data` is not running, or has no leader.
-pub fn unconfirmed_members(data: &Path, note: u64) -> Result<Vec<u64>, ClusterError> {
+pub(crate) fn unconfirmed_members(data: &Path, note: u64) -> Result<Vec<u64>, ClusterError> {
     Admin::blocking(data, async |admin| {
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         loop {

@@ -27,7 +27,7 @@ use cmtp_spec::KeyUse;
 use crate::clock;
 use crate::cluster::recover::Survivor;
 use crate::cluster::restore::archived::Extended;
-pub use crate::cluster::restore::directory::replaced_data;
+pub(crate) use crate::cluster::restore::directory::replaced_data;
 use crate::cluster::restore::directory::{
     check_backup, check_data, clear, keep_root_key_location, swap,
 };

@@ -44,7 +44,7 @@ pub struct ApiKey {
 
 impl ApiKey {
     /// The start of every key.
-    pub const PREFIX: &'static str = "cmtp_";
+    pub(crate) const PREFIX: &'static str = "cmtp_";
     pub(crate) const LENGTH: usize = Self::PREFIX.len() + 2 * RANDOM_BYTES;
     /// Maximum number of lines of one kind for one change of the keys.
     pub(crate) const LOGGED_MAX: usize = 100;

@@ -36,7 +36,7 @@ impl ConsoleSettings {
     pub const LINK_FILE: &'static str = "console.html";
 
     /// Returns the loopback address at which it serves plain HTTP, unless it has a host name.
-    pub const fn address(&self) -> Option<SocketAddr> {
+    pub(crate) const fn address(&self) -> Option<SocketAddr> {
         match self.place {
             Place::Local(address) => Some(address),
             Place::Host(_) => None,

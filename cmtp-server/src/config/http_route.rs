@@ -132,7 +132,7 @@ impl HttpRoute {
     }
 
     /// Returns the name of the API, if this is an API route.
-    pub fn api(&self) -> Option<&ApiName> {
+    pub(crate) fn api(&self) -> Option<&ApiName> {
         self.api.as_ref().map(|api| &api.name)
     }
 

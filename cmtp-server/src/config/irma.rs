@@ -45,7 +45,7 @@ pub struct IrmaId {
 
 impl IrmaSettings {
     /// Returns everything that a login must disclose.
-    pub fn ids(&self) -> impl Iterator<Item = &IrmaId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &IrmaId> {
         self.groups.values().chain(self.attributes.values())
     }
 
@@ -122,7 +122,7 @@ impl IrmaSettings {
 
 impl IrmaId {
     /// Returns the ID of the attribute or, without one, of the credential.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         let credential = &self.credential;
         self.attribute
             .as_ref()

@@ -71,7 +71,7 @@ impl Fleet {
     ///
     /// # Errors
     /// As for [`Self::erase`].
-    pub fn erase_with_warnings(
+    pub(crate) fn erase_with_warnings(
         &self,
         key: &FleetKey,
         user: &str,

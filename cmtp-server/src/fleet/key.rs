@@ -28,19 +28,12 @@ pub struct FleetKey {
 }
 
 impl FleetKey {
-    /// Creates a key in a new file that only its owner can read.
+    /// Creates a key in a new file that only its owner can read, for a fleet whose nodes count as
+    /// gone after `silence`.
     ///
     /// # Errors
-    /// If the file exists, or cannot be written.
-    pub fn create(path: &Path) -> Result<Self, FleetError> {
-        Self::create_with_silence(path, Pace::DEFAULT.silence())
-    }
-
-    /// Like [`Self::create`], for a fleet whose nodes count as gone after `silence`.
-    ///
-    /// # Errors
-    /// Also if `silence` is not from 9 to 90 seconds.
-    pub fn create_with_silence(path: &Path, silence: Duration) -> Result<Self, FleetError> {
+    /// If the file exists or cannot be written, or if `silence` is not from 9 to 90 seconds.
+    pub fn create(path: &Path, silence: Duration) -> Result<Self, FleetError> {
         let pace = Pace::try_from(silence.as_secs()).map_err(FleetError::Silence)?;
         let mut seed = [0; 32];
         entropy::fill(&mut seed)?;

@@ -28,7 +28,7 @@ use crate::storage::writes::Writes;
 ///
 /// # Errors
 /// Returns [`EraseError`], for which [`EraseError::is_in_use`] is true if the node is running.
-pub async fn erase_closed(
+pub(crate) async fn erase_closed(
     data: &Path,
     degree: &str,
     named: &[String],

@@ -13,8 +13,8 @@ use crate::pipeline::record;
 use crate::pipeline::screen::SMALL_BODY_MAX;
 use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
 use crate::refusal::Refusal;
+use crate::service::Reply;
 use crate::service::plan::{Bodies, Outcome, Role};
-use crate::service::{Effect, Reply};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
@@ -157,7 +157,7 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// Appends and journals a write's outcome, then applies its effect.
+    /// Appends and journals a write's outcome.
     async fn finish_write(
         &mut self,
         job: &Job<'_>,
@@ -166,17 +166,17 @@ impl Exchange<'_, '_> {
         reply: Result<Reply, Refusal>,
     ) -> Result<(), Fault> {
         let refusal = match reply {
-            Ok(mut reply) => {
+            Ok(reply) => {
                 if job.route.has_role(Role::Repeatable) {
                     self.response.mark_urgent();
                 }
-                let (effect, rejected) = (reply.effect.take(), reply.refused());
+                let rejected = reply.refused();
                 match (self.response.append_reply(step, reply).await, rejected) {
                     // [NAT-16] A layered service's rejection gives the outcome, so no layer follows it.
                     (Ok(()), Some(no_effect)) => {
                         return self.record_rejection(claimed, no_effect).await;
                     }
-                    (Ok(()), None) => return self.commit(claimed, effect).await,
+                    (Ok(()), None) => return self.commit(claimed).await,
                     (Err(Fault::Malformed(kind)), _) => unusable(kind),
                     (Err(fault), _) => return Err(fault),
                 }
@@ -201,12 +201,9 @@ impl Exchange<'_, '_> {
         self.response.flush().await
     }
 
-    async fn commit(&mut self, claimed: Claimed, effect: Option<Effect>) -> Result<(), Fault> {
+    async fn commit(&mut self, claimed: Claimed) -> Result<(), Fault> {
         self.response.append_step(Step::COMMIT)?;
         self.response.finish(EntryType::OUTCOME, EntryFlags(0)).await?;
-        if let Some(effect) = effect {
-            effect.apply();
-        }
         claimed.settled();
         self.response.flush().await
     }

@@ -78,7 +78,7 @@ pub struct PagesError {
 ///
 /// # Errors
 /// Any I/O error.
-pub fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
+pub(crate) fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     write_recursively(command, folder)
 }

@@ -46,7 +46,7 @@ impl Changes {
     }
 
     /// Decodes changes. Returns `None` if they are malformed.
-    pub fn decode(mut bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
         let (mut changes, mut last) = (Self::default(), None);
         bytes.try_copy_to_slice(&mut changes.salt).ok()?;
         while let Ok(kind) = bytes.try_get_u8() {

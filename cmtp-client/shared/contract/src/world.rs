@@ -81,7 +81,7 @@ impl Direction {
     }
 
     /// Narrows `keys` to those that follow `key` in this direction.
-    pub fn pass(self, keys: &mut Range<Vec<u8>>, key: &[u8]) {
+    pub(crate) fn pass(self, keys: &mut Range<Vec<u8>>, key: &[u8]) {
         match self {
             Self::Ascending => keys.start = [key, &[0]].concat(),
             Self::Descending => keys.end = key.to_vec(),

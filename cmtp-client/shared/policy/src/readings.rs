@@ -51,7 +51,7 @@ impl Readings {
 
     /// Returns the readings that `target` has if it belongs to an API, or `None` if it cannot.
     /// Without the `http-path` of `origin`, the path is that of the target.
-    pub fn if_api(target: &Fqmn, origin: Option<&Layer>) -> Option<Self> {
+    pub(crate) fn if_api(target: &Fqmn, origin: Option<&Layer>) -> Option<Self> {
         let mut elements = target.target().split(':').skip(1);
         let api: ApiName = elements.next()?.parse().ok()?;
         let own = || {

@@ -91,7 +91,7 @@ impl<'a> Attestation<'a> {
 
     /// Returns the reason that an authentic message does not prove a response of the peer
     /// `expected`. `attestation` is `None` for a message that was not forwarded.
-    pub fn missing_peer(attestation: Option<&Self>, expected: PublicKey) -> Option<String> {
+    pub(crate) fn missing_peer(attestation: Option<&Self>, expected: PublicKey) -> Option<String> {
         let Some(attestation) = attestation else {
             return Some("the request was not forwarded".to_owned());
         };

@@ -56,7 +56,7 @@ impl Bucket {
     }
 
     /// Lists the subdirectories of `directory`.
-    pub fn directories(&self, directory: &str) -> Result<Vec<String>, ArchiveError> {
+    pub(crate) fn directories(&self, directory: &str) -> Result<Vec<String>, ArchiveError> {
         let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
         let mut names = Vec::new();
         self.each_page(directory, options, |page, _| {

@@ -123,7 +123,7 @@ impl Filter {
 
     /// Returns the filters that decide which targets match, and no others.
     #[must_use]
-    pub fn only_targets(&self) -> Self {
+    pub(crate) fn only_targets(&self) -> Self {
         Self { target: self.target.clone(), peer: self.peer.clone(), ..Self::default() }
     }
 

@@ -176,7 +176,7 @@ impl Request {
     }
 
     /// Returns whether a search has found its text in the user's name or attributes, but not in the content.
-    pub fn has_text_only_in_user(&self) -> bool {
+    pub(crate) fn has_text_only_in_user(&self) -> bool {
         !self.has_text && self.gap == Some(SearchGap::InUser)
     }
 
@@ -238,7 +238,7 @@ impl Request {
     }
 
     /// Returns the target after resolution.
-    pub fn final_target(&self) -> Option<&str> {
+    pub(crate) fn final_target(&self) -> Option<&str> {
         self.resolved().last().or(self.target.as_deref())
     }
 
@@ -271,7 +271,7 @@ impl Request {
     }
 
     /// Returns the writes of a batch, or none for any other request.
-    pub fn batch(&self) -> Vec<BatchWrite> {
+    pub(crate) fn batch(&self) -> Vec<BatchWrite> {
         let writes = || {
             let target = Fqmn::parse_target(self.final_target()?).ok()?;
             batch::parse_recorded(&target, self.origin()?.data()?).ok()

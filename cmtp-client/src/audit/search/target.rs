@@ -62,7 +62,7 @@ impl TargetPattern {
     }
 
     /// Whether `target` ends with the pattern's elements, and has others before them.
-    pub fn is_end_of(&self, target: &str) -> bool {
+    pub(crate) fn is_end_of(&self, target: &str) -> bool {
         let mut elements = target.rsplit(':');
         self.elements.iter().skip(1).rev().all(|own| elements.next() == Some(own.as_str()))
             && elements.count() > 1

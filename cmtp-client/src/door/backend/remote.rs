@@ -194,7 +194,7 @@ impl RemoteNode {
         self.broken.get().map(|broken| &**broken)
     }
 
-    pub(in crate::door) fn mark_log_broken(&self, broken: Arc<LogBroken>) {
+    fn mark_log_broken(&self, broken: Arc<LogBroken>) {
         // Only the first inconsistency is stored.
         let _known = self.broken.set(broken);
     }

@@ -327,7 +327,7 @@ fn persona_keys_match_the_keyring_and_need_its_file() {
         let read = keys.persona(name).unwrap();
         assert_eq!((read.did(), read.number()), (persona.did(), persona.number()));
         assert_eq!(read.commitment(), persona.commitment());
-        assert_eq!(keys.is_default(read), keyring.is_default(persona));
+        assert_eq!(keys.is_default(read), keyring.personas[keyring.default].name == persona.name);
         // [IDY-8] The persona's files stay encrypted, too.
         assert_ne!(other.seal_file("a", "text".to_owned()).unwrap(), "text");
     }

@@ -76,7 +76,7 @@ impl From<IssuerError> for SessionFault {
 
 impl SessionFault {
     /// Returns the label under which this error is counted.
-    pub const fn word(self) -> &'static str {
+    pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Closed => "session-closed",
             Self::Auth => "session-auth",

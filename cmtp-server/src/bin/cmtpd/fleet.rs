@@ -200,8 +200,7 @@ impl Fleet {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
             Command::Init { file, silence, output } => {
-                let id =
-                    FleetKey::create_with_silence(&text::path(&file)?, silence)?.id().to_string();
+                let id = FleetKey::create(&text::path(&file)?, silence)?.id().to_string();
                 output.print(&json!({ "id": id }), &id)
             }
             Command::Status { api_keys, settings, output } => {

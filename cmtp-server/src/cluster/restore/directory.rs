@@ -19,7 +19,7 @@ use crate::node_keys::NodeKeys;
 ///
 /// # Errors
 /// Fails if `data` cannot be listed.
-pub fn replaced_data(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn replaced_data(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut replaced = list(data)?;
     replaced.retain(|path| is_replaced(path));
     replaced.sort();

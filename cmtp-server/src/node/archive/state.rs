@@ -25,12 +25,12 @@ impl ArchiveState {
     }
 
     /// Returns the number of entries that a single node has archived with their erasures.
-    pub fn entries(&self) -> u64 {
+    pub(crate) fn entries(&self) -> u64 {
         self.read(ENTRIES).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
     /// Returns a warning for each earlier archive, and for each other node in this one.
-    pub fn former_archives(&self) -> Vec<String> {
+    pub(crate) fn former_archives(&self) -> Vec<String> {
         let file = self.0.join(FORMER);
         let warn = |url: &str| {
             format!(

@@ -67,7 +67,7 @@ impl<'a> BodyPart<'a> {
     }
 
     /// Returns its headers as names and values.
-    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         let lines = self.head.lines().filter(|line| !line.trim().is_empty());
         lines.map(|line| {
             line.split_once(':').map_or(("", line), |(name, value)| (name, value.trim()))

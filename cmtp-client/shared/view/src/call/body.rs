@@ -68,7 +68,7 @@ impl<'a> CallBody<'a> {
     }
 
     /// Returns whether the message has no body, not even an empty or a withheld one.
-    pub const fn is_absent(&self) -> bool {
+    pub(crate) const fn is_absent(&self) -> bool {
         self.parts.is_empty()
     }
 

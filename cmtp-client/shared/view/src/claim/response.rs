@@ -74,7 +74,7 @@ impl ClaimedResponse {
     }
 
     /// Returns the user that its door names.
-    pub fn user(&self) -> Option<&str> {
+    pub(crate) fn user(&self) -> Option<&str> {
         self.door.as_ref()?.user_id()
     }
 

@@ -84,7 +84,7 @@ impl DuplexMessage {
     }
 
     /// Returns the status code of a Close frame, if it has one (RFC 6455 section 5.5.1).
-    pub fn close_code(&self) -> Option<u16> {
+    pub(crate) fn close_code(&self) -> Option<u16> {
         let code = self.content.first_chunk().filter(|_| self.kind == MessageKind::Close)?;
         Some(u16::from_be_bytes(*code))
     }
@@ -165,7 +165,7 @@ impl fmt::Display for DuplexMessage {
 
 impl MessageKind {
     /// Returns the name for text and JSON output.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Text => "text",
             Self::Binary => "binary",
