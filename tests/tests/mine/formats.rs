@@ -111,6 +111,20 @@ fn a_record_that_is_not_text_is_invalid_as_a_whole() {
     );
 }
 
+#[test]
+fn no_line_of_an_archive_or_a_document_runs() {
+    let scene = Scene::new("");
+    for (start, cause) in
+        [("PK\x03\x04\x14\0", "has a NUL byte"), ("{\\rtf1\\ansi", "is rich text")]
+    {
+        fs::write(&scene.queue, format!("{start}\n1;0xSW:0x001:a;inside\n")).unwrap();
+        let (code, errors) = scene.run(&[]);
+        assert_ne!(code, Some(0));
+        assert_has(&errors, &["line 1", cause]);
+    }
+    assert_eq!(scene.cmtp("ls", "0x001", &[]), "");
+}
+
 #[tokio::test]
 async fn a_followed_file_whose_lines_end_with_cr_is_reported() {
     let scene = Scene::new("id;target\r1;0xS:echo\r");

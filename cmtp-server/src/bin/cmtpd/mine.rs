@@ -69,7 +69,7 @@ use crate::terminal::note;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Mine {
-    /// Queue to read: a file (UTF-8 or UTF-16), a named pipe, - for standard input, or a channel.
+    /// Queue to read: a file (UTF-8, or UTF-16 with a BOM), a named pipe, - for standard input, or a channel.
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Allow reads of targets that match this pattern; may be repeated [default: 0xS:** and 0xR:**]

@@ -16,7 +16,7 @@ use encoding_rs::{Encoding, UTF_8};
 /// ```
 ///
 /// # Errors
-/// [`NotText`] for any other encoding, a NUL, or a CR inside a line.
+/// [`NotText`] for any other encoding, a NUL, a CR inside a line, or RTF.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match convert(bytes, encoding_of(bytes)) {
         (_, Some(error)) => Err(error),
@@ -47,6 +47,9 @@ pub(super) fn convert<'a>(
     };
     let malformed = if encoding == UTF_8 { LineFault::NotUtf8 } else { LineFault::NotUtf16 };
     let error = find('\0', LineFault::Nul)
+        .or_else(|| {
+            text.starts_with("{\\rtf").then_some(NotText { line: 1, fault: LineFault::Rtf })
+        })
         .or_else(|| find('\r', LineFault::LoneCr))
         .or_else(|| is_malformed.then(|| find(char::REPLACEMENT_CHARACTER, malformed))?);
     (text, error)
@@ -87,6 +90,9 @@ pub enum LineFault {
     /// The line has a CR that is not part of its ending.
     #[error("has a carriage return (CR) without a line feed; end the lines with LF or CRLF")]
     LoneCr,
+    /// The line starts a document in Rich Text Format, which TextEdit and WordPad save by default.
+    #[error("is rich text (RTF); save the file as plain text")]
+    Rtf,
 }
 
 #[cfg(test)]
@@ -95,7 +101,7 @@ mod tests {
 
     #[test]
     fn bytes_give_their_text_or_the_line_and_the_cause() {
-        let table: [(&[u8], Result<&str, _>); 14] = [
+        let table: [(&[u8], Result<&str, _>); 15] = [
             (b"", Ok("")),
             (b"\xef\xbb\xbfa\r\nb\r\n", Ok("a\nb\n")),
             (b"\xef\xbb\xbfa\r\n\xef\xbb\xbfb", Ok("a\nb")),
@@ -104,6 +110,7 @@ mod tests {
             (b"\xff\xfe\xe9\0\r\0\n\0", Ok("é\n")),
             (b"\xfe\xff\0\xe9\0\n", Ok("é\n")),
             (b"a\nb\rc\n", Err((2, LineFault::LoneCr))),
+            (b"{\\rtf1\na\\\nb}", Err((1, LineFault::Rtf))),
             (b"a\r\r\n", Err((1, LineFault::LoneCr))),
             (b"a\nb\0\n", Err((2, LineFault::Nul))),
             (b"\xe9\0\n\0", Err((1, LineFault::Nul))),

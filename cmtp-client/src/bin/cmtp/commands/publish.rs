@@ -36,7 +36,7 @@ pub(crate) struct Pub {
     url: Endpoint,
     #[command(flatten)]
     event: Text,
-    /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines
+    /// Publish each line of standard input (UTF-8, or UTF-16 with a BOM), without its line ending. Blank lines
     /// are skipped.
     #[arg(long, conflicts_with = "Text")]
     lines: bool,

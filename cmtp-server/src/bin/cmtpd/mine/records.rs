@@ -106,6 +106,13 @@ impl<R: Read> Records<R> {
         }
         let line = self.ahead[0].0.clone();
         let mut text = line.lossy().to_owned();
+        // Lines inside an archive or a document may look like requests. Leading NULs are a hole in a truncated file.
+        if let Err(fault @ (LineFault::Nul | LineFault::Rtf)) = line.text()
+            && line.number == 1
+            && !text.starts_with('\0')
+        {
+            return Err(io::Error::other(format!("line 1: {fault}")));
+        }
         let is_rest = mem::take(&mut self.is_inside_line);
         if line.text().is_ok_and(is_blank) || !is_rest && self.take_header(&line) {
             self.ahead.pop_front();

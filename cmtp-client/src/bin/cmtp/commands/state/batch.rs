@@ -54,7 +54,7 @@ use crate::terminal::{self, say};
 pub(crate) struct Batch {
     /// Parent of the keys, such as cmtp://127.0.0.1/0x001, or 0x001 with CMTP_URL
     url: Endpoint,
-    /// File of up to 1,000 lines in UTF-8 or UTF-16, or - for standard input.
+    /// File of up to 1,000 lines (UTF-8, or UTF-16 with a BOM), or - for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     lines: String,
     #[command(flatten)]
