@@ -20,7 +20,9 @@ pub(super) fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, Po
     let is_named = |api: &ApiName| {
         let root = api.root().to_string();
         let is_inside = |rest: &str| rest.is_empty() || rest.starts_with(':');
-        own.resources().any(|resource| resource.strip_prefix(&root).is_some_and(is_inside))
+        // A door's users are on other machines.
+        own.doors().iter().any(|door| door.api == *api)
+            || own.resources().any(|resource| resource.strip_prefix(&root).is_some_and(is_inside))
     };
     let open = apis.iter().filter(|api| !is_named(api));
     let open: Vec<_> = open.map(|api| format!("Fqmn::\"{}\"", api.root())).collect();

@@ -137,6 +137,14 @@ fn a_local_api_is_closed_to_logins_from_other_machines() {
     let rejected = call(&["--login"], true);
     assert!(rejected.err().contains("open only to programs on the node's machine"), "{rejected:?}");
 
+    let door = Home::new().did;
+    scene.add_policy(&format!(
+        r#"@door("shop") permit (principal == Persona::"{door}", action, resource);"#
+    ));
+    cmtp_tests::witness::until("a door's policy closes the API", || {
+        (!call(&["--login"], false).status.success()).then_some(())
+    });
+
     scene.add_policy(PERMIT_ALL);
     cmtp_tests::witness::until("the policy applies", || {
         call(&["--login"], true).status.success().then_some(())

@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use cmtp_codec::Digest;
@@ -25,7 +26,12 @@ impl LocalMark {
     /// If the socket cannot be bound.
     pub fn set(exporter_digest: &Digest) -> io::Result<Self> {
         let address = address_of(exporter_digest)?;
-        Ok(Self { _socket: UnixDatagram::bind_addr(&address)?, address })
+        let mark = Self { _socket: UnixDatagram::bind_addr(&address)?, address };
+        if let Some(path) = mark.address.as_pathname() {
+            // The node may run as another user, and needs write permission to connect.
+            fs::set_permissions(path, fs::Permissions::from_mode(0o666))?;
+        }
+        Ok(mark)
     }
 
     /// Returns whether a process of this machine has marked that connection.
