@@ -30,12 +30,15 @@ impl Token {
     /// Parses a token. Ignores whitespace and quotes around it.
     ///
     /// # Errors
-    /// [`TokenError`] if the token is empty or too long.
+    /// [`TokenError`] if the token is empty, is too long, or has whitespace inside.
     pub fn new(text: &str) -> Result<Self, TokenError> {
         let text = text::value(text);
         // [FRM-18] A token MUST NOT be empty or longer than `token-max`.
         if text.is_empty() {
             return Err(TokenError::Empty);
+        }
+        if text.contains(char::is_whitespace) {
+            return Err(TokenError::Whitespace);
         }
         if text.len() as u64 > limits::TOKEN_MAX {
             return Err(TokenError::TooLong { length: text.len() });
@@ -108,6 +111,9 @@ pub enum TokenError {
     /// The token is empty.
     #[error("the token is empty")]
     Empty,
+    /// The text has more than a token, or was wrapped.
+    #[error("the token has a space or a line break; pass it on one line, and without `Bearer`")]
+    Whitespace,
     /// The token exceeds the protocol's size limit.
     #[error("the token is {length} bytes long; the limit is {}", limits::TOKEN_MAX)]
     TooLong {
@@ -183,6 +189,7 @@ mod tests {
         assert!(Token::new(&"x".repeat(4_096)).is_ok());
         assert_eq!(Token::new(&"x".repeat(4_097)), Err(TokenError::TooLong { length: 4_097 }));
         assert_eq!(Token::new(" \n"), Err(TokenError::Empty));
+        assert_eq!(Token::new("Bearer a.b.c"), Err(TokenError::Whitespace));
     }
 
     #[test]

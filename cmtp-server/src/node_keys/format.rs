@@ -1,5 +1,5 @@
-//! The format number of a data directory. It is checked whenever the keys are loaded, and so before any command
-//! reads or changes the node's data.
+//! The format number of a data directory. It is checked whenever the keys are loaded, and so before `cmtpd`
+//! changes the node's data.
 
 use std::fs;
 use std::path::Path;

@@ -57,3 +57,16 @@ impl NodeReport {
         self.stopped_at.is_some_and(|size| size < known)
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_report_without_a_silence_is_read() {
+        let stored = r#"{"name":"a","log":0,"stopped_at":7,"api_keys":{},"erased":{}}"#;
+        let report: NodeReport = serde_json::from_str(stored).unwrap();
+        assert_eq!((report.stopped_at, report.silence), (Some(7), Pace::DEFAULT));
+    }
+}

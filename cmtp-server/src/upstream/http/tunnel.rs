@@ -25,7 +25,7 @@ pub(super) async fn connect(
     open(proxy, &target, deadline).await.map_err(|error| {
         let cause = iter::successors(Some(&error as &dyn Error), |&it| it.source()).last();
         let cause = cause.unwrap_or(&error);
-        io::Error::other(format!("CONNECT {target} through the proxy {proxy}: {cause}"))
+        io::Error::other(format!("the proxy {proxy} did not accept CONNECT {target}: {cause}"))
     })
 }
 

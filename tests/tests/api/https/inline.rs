@@ -228,7 +228,7 @@ fn no_call_goes_to_a_server_that_is_not_the_pinned_node() {
     proxy.lead_to(&other.door.address);
     let dids = [&*public.scene.node.did, &other.scene.node.did];
     assert_has(&public.cmtp_call(&url, &[]).exited(3).err(), &dids);
-    // An older node and a shared door have no document either.
+    // A shared door has no document either.
     proxy.lead_to(&other.scene.upstream.address);
     assert_has(&public.cmtp_call(&url, &[]).exited(3).err(), &["does not send proofs"]);
     assert_eq!(proxy.take_calls(), 1);

@@ -249,7 +249,7 @@ async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
     shop.service.take_one();
     assert!(!shop.stores(COOKIE));
 
-    // An older client sends the header as a field.
+    // Another client may send the header as a field.
     let connection = cmtp_tests::load::Caller::new(&shop.public.scene.node).connect().await;
     let request = crate::api::scene::request("0xSW:old", &[("authorization", "Bearer old")]);
     let response = connection.call(request).await.unwrap();
