@@ -11,6 +11,7 @@ pub(crate) mod issuers;
 pub(crate) mod key_history;
 pub(crate) mod listener_policy;
 pub(crate) mod local_apis;
+pub(crate) mod local_caller;
 pub(crate) mod looks;
 pub(crate) mod peers;
 pub(crate) mod policies;

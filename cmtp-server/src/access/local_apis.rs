@@ -2,14 +2,8 @@
 
 use std::path::Path;
 
-use cmtp_base::LocalMark;
 use cmtp_codec::http::ApiName;
-use cmtp_codec::{Digest, Fqmn};
 use cmtp_policy::{Policies, PolicyError, read_policy_folder};
-
-use crate::access::rule::Access;
-use crate::access::token::TokenKind;
-use crate::refusal::Refusal;
 
 /// Loads the policies in `dir`, and adds a `permit` for each of `apis` that they do not name.
 ///
@@ -49,26 +43,5 @@ pub(super) fn log_if_open(policies: &Policies) {
     }
 }
 
-/// [POL-19] Rejects a login from another machine if only the added `permit` allows its request.
-pub(crate) fn check_local_caller(
-    access: Access<'_>,
-    target: &Fqmn,
-    exporter_digest: &Digest,
-) -> Result<(), Refusal> {
-    // Anyone can log in, but every other token is the operator's choice.
-    let is_login = matches!(access.token.kind(), TokenKind::Session(_));
-    if !is_login
-        || access.policy_caller.decide(target).policies != [POLICY_ID]
-        || LocalMark::is_set(exporter_digest)
-    {
-        return Ok(());
-    }
-    Err(Refusal::forbidden(format!(
-        "{} is open only to programs on the node's machine, and this one has not shown that it runs there; \
-         the operator can run `cmtpd policy allow`",
-        target.target()
-    )))
-}
-
 pub(crate) const LOCAL_POLICY_FILE: &str = "cmtpd-local-api.cedar";
-const POLICY_ID: &str = "cmtpd-local-api";
+pub(super) const POLICY_ID: &str = "cmtpd-local-api";

@@ -10,7 +10,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status, Step, binding};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::access::local_apis::check_local_caller;
+use crate::access::local_caller::check_local_caller;
 use crate::clock::in_time;
 use crate::config::Withheld;
 use crate::pipeline::admit;

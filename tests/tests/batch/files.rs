@@ -36,7 +36,7 @@ fn saved_forms(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)>
         ("UTF-32", utf32, nul),
         ("NUL", text.replacen('\n', "\0\n", 1).into(), nul),
         ("CR", text.replace('\n', "\r").into(), cr),
-        ("one CR", text.replacen('\n', "\r", 1).into(), cr),
+        ("one CR", text.replacen('\n', "\r ", 1).into(), cr),
         ("Latin-1", text.chars().map(|it| it as u8).collect(), Some("line 1: not UTF-8")),
     ]
 }
