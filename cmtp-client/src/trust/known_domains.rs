@@ -1,12 +1,14 @@
 //! Pinned nodes and fleets by domain name. A new owner of a domain can't replace its pin.
 
-use std::fs::DirBuilder;
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::text::{self, TextError, WebDid};
+use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::Pin;
 
 use crate::home::Home;
@@ -29,6 +31,14 @@ pub enum KnownDomainsError {
         path: PathBuf,
         /// The cause.
         cause: String,
+    },
+    /// The directory can't be read.
+    #[error("can't read {}: {cause}", path.display())]
+    List {
+        /// The directory.
+        path: PathBuf,
+        /// The system's error.
+        cause: io::Error,
     },
     /// A file can't be written.
     #[error("can't write {}: {cause}; pass its key instead: {pin}", path.display())]
@@ -70,6 +80,23 @@ impl KnownDomains {
             _ => text::did(&content).map(Pin::Node).map_err(|it| it.to_string()),
         };
         pin.map(Some).map_err(|cause| KnownDomainsError::Malformed { path, cause })
+    }
+
+    /// Returns the key of the node or the fleet of each `did:web`.
+    pub(crate) fn keys(&self) -> Result<BTreeMap<String, PublicKey>, KnownDomainsError> {
+        let unreadable = |cause| KnownDomainsError::List { path: self.0.clone(), cause };
+        let mut keys = BTreeMap::new();
+        let files = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(keys),
+            files => files.map_err(unreadable)?,
+        };
+        for file in files {
+            let name = file.map_err(unreadable)?.file_name();
+            let Some(did) = name.to_str().and_then(WebDid::parse) else { continue };
+            let key = self.get(&did)?.and_then(|pin| pin.node().or(pin.fleet()));
+            keys.extend(key.map(|key| (did.to_string(), key)));
+        }
+        Ok(keys)
     }
 
     /// Stores the pin of `did`. If another process was first, it returns that one's pin instead.

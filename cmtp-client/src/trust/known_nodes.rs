@@ -10,6 +10,7 @@ use cmtp_codec::PublicKey;
 
 use crate::home::Home;
 use crate::trust::KnownNode;
+use crate::trust::known_domains::{KnownDomains, KnownDomainsError};
 use crate::url;
 
 /// The pinned nodes, by `host:port`.
@@ -69,6 +70,26 @@ impl KnownNodes {
     /// Returns the root keys of all known nodes.
     pub fn roots(&self) -> impl Iterator<Item = PublicKey> {
         self.nodes.values().map(|node| node.root)
+    }
+
+    /// Returns the addresses of each node, for [`Expectations::known_nodes`](crate::Expectations::known_nodes).
+    ///
+    /// [RCP-22] Unless there is no node, this includes the nodes and fleets in [`KnownDomains`], for
+    /// which another node must not pass either.
+    ///
+    /// # Errors
+    /// [`KnownNodesError::Domain`].
+    pub fn addresses(&self) -> Result<BTreeMap<PublicKey, Vec<String>>, KnownNodesError> {
+        let mut addresses = BTreeMap::<_, Vec<_>>::new();
+        for (place, node) in &self.nodes {
+            addresses.entry(node.root).or_default().push(place.clone());
+        }
+        if !addresses.is_empty() {
+            for (did, key) in KnownDomains::in_home(&self.home).keys()? {
+                addresses.entry(key).or_default().push(did);
+            }
+        }
+        Ok(addresses)
     }
 
     /// Pins `node` at `host` and `port`, or raises its key list number.
@@ -165,6 +186,9 @@ pub enum KnownNodesError {
     /// The file can't be read or is not text.
     #[error("known nodes: {0}")]
     Text(#[from] TextError),
+    /// The pin of a domain can't be read.
+    #[error("known domains: {0}")]
+    Domain(#[from] KnownDomainsError),
     /// The file can't be written.
     #[error("known nodes {}: {source}", path.display())]
     Io {

@@ -172,6 +172,9 @@ pub enum Unproved {
     /// The verifier does not trust this node.
     #[error("its key list names {0}, which is not a known node")]
     UnknownNode(PublicKey),
+    /// The verifier knows this node and others, and has pinned none. See [`Exchange::known_at`].
+    #[error("its key list names {0}, which is one of several known nodes")]
+    UnpinnedNode(PublicKey),
     /// The node's key lists conflict.
     #[error(
         "the node's key lists conflict: a newer one ends the sealing key before the time of this \
@@ -238,6 +241,8 @@ pub struct Exchange {
     pub replay: Verified<Replay>,
     /// The node that the file names.
     pub node: Option<PublicKey>,
+    /// The addresses of that node in [`Expectations::known_nodes`](crate::Expectations::known_nodes).
+    pub known_at: Vec<String>,
     /// The node's certificate, if a fleet was expected.
     pub certificate: Option<Certificate>,
     /// The reason that it is not authentic.

@@ -1,5 +1,6 @@
 //! The verdict on a saved exchange. Every verifier displays the result of [`evaluate`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,8 +29,8 @@ pub struct Expectations<'a> {
     pub fleet: Option<PublicKey>,
     /// Rosters of trusted fleets. They name the revoked nodes.
     pub rosters: Vec<Arc<Verified<Roster>>>,
-    /// The nodes to trust without `node`.
-    pub known_nodes: Vec<PublicKey>,
+    /// The known nodes, each with its addresses. Without a pin, see [`Expectations::knows_only`].
+    pub known_nodes: BTreeMap<PublicKey, Vec<String>>,
     /// Key lists of any nodes. Those of the exchange's node and peer apply, beside the file's own.
     pub key_lists: Vec<Arc<Verified<KeyList>>>,
     /// The witnesses that must have cosigned.
@@ -60,6 +61,13 @@ impl Expectations<'_> {
     /// Expects an exchange that this node has signed, or a node of this fleet.
     pub fn of(pin: Pin) -> Self {
         Self { node: pin.node(), fleet: pin.fleet(), ..Self::default() }
+    }
+
+    /// [RCP-22] Returns whether `node` is the only known node, and so is trusted without a pin.
+    ///
+    /// Any node can serve an API under any name, so one of several could pass for another.
+    pub fn knows_only(&self, node: &PublicKey) -> bool {
+        self.known_nodes.keys().eq([node])
     }
 
     /// Adds a key list of the expected node, its peer or a node of the fleet, or the fleet's roster.
@@ -109,6 +117,14 @@ impl Expectations<'_> {
     pub fn with_rosters_of(&self, all: &[Self]) -> Self {
         let rosters = all.iter().flat_map(|it| it.rosters.iter().cloned()).collect();
         Self { rosters, ..self.clone() }
+    }
+
+    /// Returns whether `node`, whose key list is `list`, is pinned, or else is the only known node.
+    fn trusts(&self, node: &PublicKey, list: Option<&KeyList>) -> bool {
+        match (self.node, self.fleet) {
+            (None, None) => self.knows_only(node),
+            _ => self.node == Some(*node) || list.is_some_and(|it| self.certificate(it).is_some()),
+        }
     }
 
     fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {
@@ -175,7 +191,7 @@ fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, 
         _ => invalid(InvalidCause::Damaged, error),
     })?;
     let claimed = message.untrusted().seal.keys.as_ref().map(|keys| keys.root);
-    let root = expected.node.or(claimed.filter(|root| expected.known_nodes.contains(root)));
+    let root = expected.node.or(claimed.filter(|root| expected.known_nodes.contains_key(root)));
     let forwarder = root.and_then(|root| forwarder_to(message.untrusted(), &root));
     // Only a file that is otherwise valid suggests that the verifier has the wrong DID.
     let (root, is_other_node) = match root.zip(claimed) {
@@ -199,7 +215,8 @@ fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, 
         let error = cmtp_codec::Invalid { place: Place::Seal, fault: Fault::OtherNode };
         return Err(invalid(forwarder.map_or(InvalidCause::OtherNode, InvalidCause::Peer), error));
     }
-    if root.is_some_and(|root| expected.disowns(&root, &replay)) {
+    let list = replay.message.seal.keys.as_ref();
+    if root.is_some_and(|root| !expected.trusts(&root, list) || expected.disowns(&root, &replay)) {
         // The grades of its layers must not rest on that node either.
         return verify(Unverified::new(replay.into_inner().message), None);
     }
@@ -220,9 +237,8 @@ fn examine(replay: Verified<Replay>, is_partial: bool, expected: &Expectations<'
     let own = seal.keys.clone().and_then(|keys| keys.verify().ok());
     let node = own.as_ref().map(|own| own.root).or(expected.node);
     let certificate = own.as_ref().and_then(|own| expected.certificate(own));
-    let is_trusted = expected.node.is_some_and(|it| node == Some(it))
-        || certificate.is_some()
-        || node.is_some_and(|it| expected.known_nodes.contains(&it));
+    let is_trusted = node.is_some_and(|node| expected.trusts(&node, own.as_deref()));
+    let known_at = node.and_then(|node| expected.known_nodes.get(&node));
     let lists_of = |node| expected.key_lists.iter().filter(move |list| Some(list.root) == node);
     let statuses = own.iter().flat_map(|own| lists_of(node).map(|list| list.status_of(seal, own)));
     let status = statuses.max().unwrap_or(KeyStatus::Valid);
@@ -238,6 +254,7 @@ fn examine(replay: Verified<Replay>, is_partial: bool, expected: &Expectations<'
         // [RCP-7] A verifier MUST NOT call a message authentic with `unlogged`.
         _ if seal.unlogged => Unproved::NoReceipt,
         None => Unproved::NoKeyList,
+        Some(node) if !is_trusted && known_at.is_some() => Unproved::UnpinnedNode(node),
         Some(node) if !is_trusted => Unproved::UnknownNode(node),
         Some(node) if expected.disowns(&node, &replay) => Unproved::RevokedNode,
         Some(_) if status == KeyStatus::Expired => Unproved::ExpiredKey,
@@ -258,6 +275,7 @@ fn examine(replay: Verified<Replay>, is_partial: bool, expected: &Expectations<'
         .map(|it| Theft::of(&it.to_seal(), &it.keys, lists_of(server).map(|list| &**list)));
     let mut exchange = Exchange {
         node,
+        known_at: known_at.cloned().unwrap_or_default(),
         certificate,
         unproved,
         timestamps: expected.timestamps.check(&replay),

@@ -17,6 +17,8 @@ use crate::value;
 pub struct ClaimedResponse {
     /// The node that signed it, or its fleet. It is `None` unless the verifier trusts that one.
     pub signer: Option<Pin>,
+    /// The addresses at which the verifier knows the signing node.
+    pub known_at: Vec<String>,
     /// The key that sent the request.
     pub caller: PublicKey,
     /// The door that has this key, if it is one.
@@ -50,8 +52,11 @@ impl ClaimedResponse {
         let call = exchange.call();
         let request =
             call.request.map(|it| format!("{} {}{}", it.method, it.api, it.path_and_query()));
+        let is_untrusted =
+            matches!(exchange.unproved, Some(Unproved::UnknownNode(_) | Unproved::UnpinnedNode(_)));
         Self {
-            signer: signer.filter(|_| !matches!(exchange.unproved, Some(Unproved::UnknownNode(_)))),
+            signer: signer.filter(|_| !is_untrusted),
+            known_at: exchange.known_at.clone(),
             caller: message.links.first().map_or(PublicKey([0; 32]), Link::actor),
             door: exchange.replay.door(),
             request: request.unwrap_or_default(),
@@ -85,12 +90,9 @@ impl ClaimedResponse {
             .map_or_else(|| "a node whose DID you have not given".to_owned(), |it| it.to_string());
         let amounts = Vec::from_iter(self.amounts.iter().map(Pointer::as_str)).join(", ");
         let caller = self.door.as_ref().map_or_else(|| self.caller.to_string(), Door::to_string);
-        let mut rows = vec![
-            ("signed by", signer),
-            ("caller", caller),
-            ("time", value::time(self.time)),
-            ("counts", amounts),
-        ];
+        let mut rows = vec![("signed by", signer)];
+        rows.extend((!self.known_at.is_empty()).then(|| ("known at", self.known_at.join(", "))));
+        rows.extend([("caller", caller), ("time", value::time(self.time)), ("counts", amounts)]);
         rows.extend(
             self.values.iter().map(|it| ("value", format!("{} is {}", it.pointer, it.json))),
         );
@@ -115,7 +117,7 @@ impl ClaimedResponse {
 
     pub(super) fn json(&self) -> serde_json::Value {
         let values = self.values.iter().map(|it| (it.pointer.as_str(), it.json.as_str()));
-        json!({
+        let mut json = json!({
             "signer": self.signer.map(|it| it.to_string()),
             "caller": self.caller.to_string(),
             "user": self.user(),
@@ -125,6 +127,10 @@ impl ClaimedResponse {
             "time": value::time(self.time),
             "amounts": Vec::from_iter(self.amounts.iter().map(Pointer::as_str)),
             "values": serde_json::Value::from_iter(values),
-        })
+        });
+        if !self.known_at.is_empty() {
+            json["known_at"] = json!(self.known_at);
+        }
+        json
     }
 }

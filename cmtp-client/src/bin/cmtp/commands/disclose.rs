@@ -65,7 +65,7 @@ pub(crate) struct Disclose {
     /// File to write, replacing any existing file.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: the known node, if there is only one]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
     #[command(flatten)]

@@ -48,7 +48,7 @@ pub(crate) struct Inspect {
     /// A file, hexadecimal digits, or - for standard input.
     #[arg(value_name = "FILE|HEX|-", default_value = "-")]
     input: String,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: the known node, if there is only one]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
     /// Print everything as JSON.
@@ -83,7 +83,11 @@ impl Inspect {
                 terminal::write_json(&display::exchange_json(exchange, &report.verdict))?
             }
             (None, true) => terminal::write_json(&display::json(&report, self.pin))?,
-            (Some(exchange), false) => write_tree(cmtp_client::tree(&exchange.replay, style))?,
+            (Some(exchange), false) => {
+                let known = display::known_node(exchange).map(|it| format!("signer   {it}\n"));
+                write_tree(cmtp_client::tree(&exchange.replay, style))?;
+                terminal::write_out(known.unwrap_or_default().as_bytes())?;
+            }
             (None, false) => write_tree(salvaged(&bytes, style))?,
         }
         let exchange = verify::valid(&report, self.pin)?;

@@ -6,6 +6,7 @@ pub(crate) mod display;
 mod expected_body;
 mod expected_peer;
 mod expected_request;
+mod nodes;
 mod page;
 pub(crate) mod partial;
 mod timestamps;
@@ -18,10 +19,8 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
-use cmtp_client::audit::read_key_list;
+use cmtp_codec::Replay;
 use cmtp_codec::claim::Claim;
-use cmtp_codec::fleet::{Pin, Roster};
-use cmtp_codec::{KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::limits;
 use cmtp_view::{ClaimReport, Expectations, Paint, evaluate};
 use serde_json::json;
@@ -30,14 +29,15 @@ use crate::commands::verify::claim::ExpectedClaim;
 use crate::commands::verify::container::ExpectedSigner;
 use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
+pub(crate) use crate::commands::verify::nodes::TrustedNodes;
 pub(crate) use crate::commands::verify::page::is_proof;
 use crate::commands::verify::timestamps::TrustedAuthorities;
 pub(crate) use crate::commands::verify::trust::{
-    check_known_nodes, expectations, replay, report, report_on, valid, valid_or_partial,
+    authentic, check_known_nodes, expectations, replay, report, report_on, valid, valid_or_partial,
 };
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
-use crate::{did_web, inclusion, terminal};
+use crate::{inclusion, terminal};
 
 /// Verify a saved exchange, an export or a claim offline.
 ///
@@ -49,6 +49,9 @@ use crate::{did_web, inclusion, terminal};
 ///   incomplete  (exit 5)  a .cmtp.part file, valid as far as it goes; --peer and
 ///                         --witnesses are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
+///
+/// Without --pin, you trust a node only if it is the only one that you know. The output then has its
+/// address.
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
 /// version".
@@ -103,19 +106,11 @@ pub(crate) struct Verify {
     /// the worst result sets the exit code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet; may be repeated [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
-    pin: Vec<Pin>,
+    #[command(flatten)]
+    nodes: TrustedNodes,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
     #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// A key list of the node, such as key-list in an archive. It applies in addition to the
-    /// lists that the node sent you.
-    #[arg(long, value_name = "FILE")]
-    key_list: Option<PathBuf>,
-    /// The fleet's roster, which names its revoked nodes. The roster from your last audit applies too.
-    #[arg(long, value_name = "FILE", requires = "pin")]
-    roster: Option<String>,
     #[command(flatten)]
     authorities: TrustedAuthorities,
     #[command(flatten)]
@@ -146,7 +141,7 @@ impl Verify {
         if let Some(path) = &self.page {
             return page::write(path, self.format);
         }
-        check_known_nodes(self.pin.first())?;
+        self.nodes.check()?;
         self.authorities.check_files(&self.files)?;
         if self.files.iter().filter(|it| *it == "-").count() + self.expected.stdin_readers() > 1 {
             return Err(anyhow!(
@@ -155,21 +150,7 @@ impl Verify {
             .into());
         }
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
-        if let [file] = self.files.as_slice() {
-            return self.verify_file(file, matcher.as_ref(), color);
-        }
-        let mut exits = Vec::new();
-        for file in &self.files {
-            if !self.format.json {
-                terminal::write_line(&format!("{}:", terminal::printable(file)))?;
-            }
-            exits.push(self.verify_file(file, matcher.as_ref(), color).unwrap_or_else(|failure| {
-                failure.print();
-                failure.exit()
-            }));
-        }
-        let by_severity = [Exit::Invalid, Exit::Usage, Exit::NotAuthentic];
-        Ok(by_severity.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Success))
+        each_file(&self.files, self.format, |file| self.verify_file(file, matcher.as_ref(), color))
     }
 
     fn verify_file(
@@ -193,24 +174,7 @@ impl Verify {
             }
         };
         let bytes = export.as_ref().map_or(bytes, |it| it.container.proof.clone());
-        let nodes = self.pin.iter().map(|pin| pin.node()).collect::<Option<Vec<_>>>();
-        let given = self.key_list()?;
-        let owner = given.as_ref().map(|list| list.root);
-        self.check_key_list(owner, &nodes.unwrap_or_default())?;
-        let list = given.as_ref().map(|list| list.to_bytes());
-        let trusted = self.trusted(file, given)?;
-        // For one proof and one pin, its own node is compared below.
-        if let Some((list, owner)) =
-            list.zip(owner).filter(|_| Claim::is_in(&bytes) || trusted.len() > 1)
-            && !trusted.iter().any(|it| {
-                it.known_nodes.contains(&owner) || it.clone().add_key_list(list.clone().into())
-            })
-        {
-            return Err(anyhow!(
-                "--key-list: this is the key list of {owner}, which is not a node that you trust"
-            )
-            .into());
-        }
+        let trusted = self.trusted(file, &bytes)?;
         if Claim::is_in(&bytes) {
             if matcher.is_some()
                 || trusted.iter().any(|it| it.peer.is_some() || it.timestamps.roots.is_some())
@@ -222,29 +186,21 @@ impl Verify {
         if self.claim.is_used() {
             return self.reject(file, "not a claim", "--for and --allow-repeats need one");
         }
-        let chosen = Expectations::choose(&trusted, &bytes);
-        let pin = self.pin.get(chosen).copied();
         let check = |replay: &Replay| match matcher {
             Some(it) => it.check(&replay.message),
             None => Ok(()),
         };
-        let mut expected = trusted[chosen].with_rosters_of(&trusted);
+        let (mut expected, pin) = self.nodes.choose(&trusted, file, &bytes);
         expected.request = Some(&check);
-        expected.may_be_partial = partial::has_name(file);
         expected.timestamps.of_export =
             export.as_ref().and_then(|it| it.container.signature.timestamp().cloned());
         let export = export.map(|it| it.check(&expected.timestamps));
         expected.is_exported = export.as_ref().is_some_and(|it| it.is_trusted());
         let report = evaluate(bytes, &expected);
+        self.nodes.check_signer(&report)?;
         let content = report.valid().or(report.partial());
         let unchecked = report.partial().and(Some(UNCHECKED));
         let unchecked = unchecked.filter(|_| self.peer.peer.is_some() || self.policy.is_some());
-        if self.pin.len() < 2 {
-            self.check_key_list(
-                owner,
-                report.valid().and_then(|exchange| exchange.node).as_slice(),
-            )?;
-        }
         let uncompared =
             matcher.zip(content).and_then(|(it, exchange)| it.uncompared(&exchange.replay.message));
         let objection = uncompared
@@ -309,56 +265,18 @@ impl Verify {
     }
 
     /// Returns the expectations of `file` for each `--pin`, or else those for the known nodes.
-    fn trusted(
-        &self,
-        file: &str,
-        given: Option<Verified<KeyList>>,
-    ) -> Outcome<Vec<Expectations<'static>>> {
-        let mut all = match self.pin.is_empty() {
-            true => vec![expectations(None::<Pin>)?],
-            false => self.pin.iter().map(|pin| expectations(Some(*pin))).collect::<Outcome<_>>()?,
-        };
+    fn trusted(&self, file: &str, bytes: &Bytes) -> Outcome<Vec<Expectations<'static>>> {
+        let mut all = self.nodes.expectations(bytes)?;
         let witnesses = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let timestamps = self.authorities.options_for(file)?;
-        if let Some(path) = &self.roster {
-            let roster = Bytes::from(terminal::read_file(path, limits::STORED_MAX)?);
-            if !(Roster::is_in(&roster) && all.iter_mut().any(|it| it.add_key_list(roster.clone())))
-            {
-                return Err(anyhow!(
-                    "--roster: {path} is not a roster that the fleet of --pin has signed; pin the fleet's ID"
-                )
-                .into());
-            }
-        }
-        let lists = Vec::from_iter(given.into_iter().chain(self.peer.key_list()?).map(Arc::new));
+        let peer_list = self.peer.key_list()?.map(Arc::new);
         for expected in &mut all {
             expected.witnesses.clone_from(&witnesses);
             expected.timestamps = timestamps.clone();
             expected.peer = self.peer.peer;
-            expected.key_lists.extend_from_slice(&lists);
+            expected.key_lists.extend(peer_list.clone());
         }
         Ok(all)
-    }
-
-    fn key_list(&self) -> Outcome<Option<Verified<KeyList>>> {
-        let Some(path) = &self.key_list else { return Ok(None) };
-        if std::fs::metadata(path).is_ok_and(|it| it.is_file())
-            && std::fs::read(path).is_ok_and(|it| Roster::is_in(&it))
-        {
-            return Err(anyhow!("--key-list: this is a fleet's roster; pass it as --roster").into());
-        }
-        read_key_list(path).map(Some).map_err(Failure::usage)
-    }
-
-    /// Fails if `--key-list`, whose root key is `owner`, belongs to none of `nodes`, if there are any.
-    fn check_key_list(&self, owner: Option<PublicKey>, nodes: &[PublicKey]) -> anyhow::Result<()> {
-        match (&self.key_list, owner.zip(nodes.first())) {
-            (Some(path), Some((owner, node))) if !nodes.contains(&owner) => Err(anyhow!(
-                "--key-list: {} is the key list of {owner}; pass that of {node}",
-                path.display()
-            )),
-            _ => Ok(()),
-        }
     }
 
     fn report_claim(&self, file: &str, report: &ClaimReport, color: ColorChoice) -> Outcome {
@@ -374,6 +292,29 @@ impl Verify {
         }
         Ok(exit)
     }
+}
+
+/// Runs `check` on each file, and returns the worst result. With several files, each gets a heading.
+pub(crate) fn each_file(
+    files: &[String],
+    format: Format,
+    check: impl Fn(&str) -> Outcome,
+) -> Outcome {
+    if let [file] = files {
+        return check(file);
+    }
+    let mut exits = Vec::new();
+    for file in files {
+        if !format.json {
+            terminal::write_line(&format!("{}:", terminal::printable(file)))?;
+        }
+        exits.push(check(file).unwrap_or_else(|failure| {
+            failure.print();
+            failure.exit()
+        }));
+    }
+    let by_severity = [Exit::Invalid, Exit::Usage, Exit::NotAuthentic];
+    Ok(by_severity.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Success))
 }
 
 const UNCHECKED: &str = "a peer and witnesses are not checked in an incomplete file";

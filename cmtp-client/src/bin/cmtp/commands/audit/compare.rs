@@ -45,7 +45,7 @@ use crate::{did_web, terminal};
 /// Examples:
 ///
 ///   cmtp audit compare shop bank --keys shop.keys --keys bank.keys --pin DID --pin DID
-///   cmtp audit compare ~/.local/share/cmtpd bank --keys bank.keys --json
+///   cmtp audit compare ~/.local/share/cmtpd bank --keys bank.keys --pin DID --pin DID --json
 ///
 /// Exits 2 if a journal is unreadable, or an archive's keys are missing.
 #[derive(Args)]
@@ -57,8 +57,8 @@ pub(crate) struct Compare {
     /// The other node's archive or data directory.
     #[arg(value_name = "OTHER-ARCHIVE")]
     second: PathBuf,
-    /// DID of a node to trust, once for each node, in any order [default: every node in
-    /// CMTP_HOME/known_nodes]
+    /// DID of a node to trust, once for each node, in any order [default: the known node, if there
+    /// is only one]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Vec<PublicKey>,
     /// File with the keys of an archive's records, once for each archive, in any order.

@@ -3,31 +3,31 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
+use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::open_journal;
 use cmtp_client::{Existing, walk, write_whole};
-use cmtp_codec::Verdict;
-use cmtp_codec::fleet::Pin;
 use cmtp_spec::limits;
-use cmtp_view::page_with_download;
+use cmtp_view::{Exchange, evaluate, page_with_download};
+use serde_json::json;
 
 use crate::commands::audit::execute::execute;
 use crate::commands::contract::with_stack;
-use crate::commands::verify;
-use crate::did_web;
+use crate::commands::verify::{self, TrustedNodes, display};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// Step through a saved exchange: its layers, hashes, signatures, seal and receipts.
+/// Step through saved exchanges: their layers, hashes, signatures, seal and receipts.
 ///
-/// On a terminal, press Enter for the next step or q to quit. Otherwise, or with --all, every step
+/// On a terminal, press Enter for the next step or q to skip the rest. Otherwise, or with --all, every step
 /// is printed. --html writes a self-contained page for readers who do not know CMTP. It shows a
 /// timeline, the request, the response and what they prove. It also embeds the whole file as a
 /// download, up to 16 MiB; use `cmtp disclose` first to withhold parts.
 ///
 ///   cmtp audit replay response.cmtp
-///   cmtp audit replay response.cmtp --all | less
+///   cmtp audit replay *.cmtp --all --pin did:key:z6Mk… --key-list archive/key-list | less
 ///   cmtp audit replay response.cmtp --html response.html
 ///   cmtp audit show ~/.local/share/cmtpd 17 --save message.cmtp && cmtp audit replay message.cmtp
 ///
@@ -37,16 +37,17 @@ use crate::terminal;
 ///
 ///   cmtp audit replay transfer.cmtp --execute --archive audit --keys audit.keys
 ///
-/// Exit codes: 0 success, 2 no such file, 4 verification failed, 5 steps that break the protocol's
-/// rules, or an unknown node (with --execute).
+/// The verdict and the exit code are those of `cmtp verify`: 0 authentic, 2 no such file, 4 invalid,
+/// 5 not authentic. --execute needs an authentic file, and exits 4 for a difference.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Replay {
-    /// File from `cmtp call --save` or `cmtp audit show --save`.
-    file: String,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
-    pin: Option<Pin>,
+    /// Files from `cmtp call --save` or `cmtp audit show --save`. With several, the worst result sets
+    /// the exit code: 4, then 2, then 5.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<String>,
+    #[command(flatten)]
+    nodes: TrustedNodes,
     /// Print every step without pausing.
     #[arg(long, conflicts_with = "json")]
     all: bool,
@@ -68,42 +69,61 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
-        let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
-        let report = verify::report(bytes.clone(), self.pin)?;
-        let check = || verify::valid(&report, self.pin).map_err(|it| it.about(self.file.clone()));
-        // Steps that break the process are shown before the error.
-        let replay = report.exchange.as_deref().map_or_else(check, Ok)?.replay.clone();
-        if let Some(archive) = &self.archive {
-            check()?;
-            if replay.verdict != Verdict::Authentic {
-                let error = anyhow::anyhow!(
-                    "{} is not from a known node; pass the node's DID with --pin",
-                    self.file
-                );
-                return Err(Failure::new(Exit::NotAuthentic, error));
-            }
-            let journal = open_journal(archive, self.keys).map_err(Failure::usage)?;
-            return with_stack(|| execute(&replay, journal, self.format));
+        self.nodes.check()?;
+        if self.html.is_some() && self.files.len() > 1 {
+            return Err(anyhow!("--html writes the page of one proof; pass one file").into());
         }
-        if let Some(path) = &self.html {
-            terminal::check_output("--html", path)?;
-            let page = page_with_download(&replay, &download_name(&self.file), &bytes);
-            let written = write_whole(path, page.as_bytes(), Existing::Replace);
-            written.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
-        } else if self.format.json {
-            self.format.print_if_json(&cmtp_client::json(&replay))?;
-        } else {
-            let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
-            for step in walk(&replay, terminal::style(&io::stdout(), color)) {
-                terminal::write_out(format!("{step}\n").as_bytes())?;
-                if waits && !proceed() {
-                    break;
-                }
-            }
-        }
-        check()?;
-        Ok(Exit::Success)
+        verify::each_file(&self.files, self.format, |file| self.replay(file, color))
     }
+
+    fn replay(&self, file: &str, color: ColorChoice) -> Outcome {
+        let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
+        let (expected, pin) = self.nodes.choose(&self.nodes.expectations(&bytes)?, file, &bytes);
+        let report = evaluate(bytes.clone(), &expected);
+        self.nodes.check_signer(&report)?;
+        let authentic = verify::authentic(&report, pin).map_err(|it| it.about(file.to_owned()));
+        if let Some(archive) = &self.archive {
+            let replay = &authentic?.replay;
+            let journal = open_journal(archive, self.keys.clone()).map_err(Failure::usage)?;
+            return with_stack(|| execute(replay, journal, self.format));
+        }
+        if self.format.json {
+            let mut view = display::json(&report, pin);
+            view["file"] = json!(file);
+            terminal::write_json(&view)?;
+        } else if let Some(exchange) = &report.exchange {
+            // The steps of a file that is not authentic are shown before the error.
+            match &self.html {
+                Some(path) => write_page(path, exchange, file, &bytes)?,
+                None => self.print_steps(exchange, color)?,
+            }
+        }
+        authentic.map(|_| Exit::Success)
+    }
+
+    fn print_steps(&self, exchange: &Exchange, color: ColorChoice) -> anyhow::Result<()> {
+        let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
+        let mut steps = walk(&exchange.replay, terminal::style(&io::stdout(), color));
+        let notes = display::known_node(exchange).into_iter().chain(exchange.full_caveats());
+        if let Some(verdict) = steps.last_mut() {
+            verdict.extend(notes.map(|note| format!("    {note}\n")));
+        }
+        for step in steps {
+            terminal::write_out(format!("{step}\n").as_bytes())?;
+            if waits && !proceed() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes the page for the `exchange` in `file`, which has `bytes`.
+fn write_page(path: &Path, exchange: &Exchange, file: &str, bytes: &[u8]) -> anyhow::Result<()> {
+    terminal::check_output("--html", path)?;
+    let page = page_with_download(&exchange.replay, &download_name(file), bytes);
+    let written = write_whole(path, page.as_bytes(), Existing::Replace);
+    written.map_err(|error| anyhow!("{}: {error}", path.display()))
 }
 
 /// Returns the file's name, unless a shell would interpret it. The page has it in a command, and

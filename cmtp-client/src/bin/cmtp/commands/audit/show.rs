@@ -55,7 +55,7 @@ pub(crate) struct Show {
     /// Numbers of the entries, message IDs, or links to proofs.
     #[arg(value_name = "ENTRY")]
     entries: Vec<WantedAt>,
-    /// DID of the node to trust, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    /// DID of the node to trust, or the ID of a fleet [default: the known node, if there is only one]
     #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
     /// Also save the message for `cmtp verify` and `cmtp inspect`, with its inclusion proof if it is

@@ -23,7 +23,7 @@ use cmtp_client::audit::{
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
-use cmtp_client::{Existing, Home, Identity, KnownNodes, without_password, write_whole};
+use cmtp_client::{Existing, Home, Identity, without_password, write_whole};
 use cmtp_codec::audit::{Check, Finding, What};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::{Policy, VerifierKey};
@@ -96,7 +96,7 @@ pub(crate) struct Verify {
     /// A node's data directory, an archive (a directory or s3://BUCKET/PREFIX), or the URL of a log [default: that of cmtpd]
     #[arg(value_name = "DATA-DIR|ARCHIVE|URL", env = "CMTPD_DATA", default_value_t = super::default_node_data().display().to_string(), hide_default_value = true)]
     source: String,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: the known node, if there is only one]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
     /// File with the keys of an archive's records, or their S3 URL if they are stored apart from the
@@ -482,8 +482,7 @@ fn read_receipt(file: Bytes, pin: Option<Pin>) -> Outcome<Verified<Replay>> {
 }
 
 pub(super) fn is_known(node: &PublicKey) -> bool {
-    let known = Home::from_env().ok().and_then(|home| KnownNodes::load(&home).ok());
-    known.is_some_and(|known| known.holds(node))
+    verify::expectations(None::<Pin>).is_ok_and(|expected| expected.knows_only(node))
 }
 
 /// Returns the entry of a finding that a damaged file can cause.

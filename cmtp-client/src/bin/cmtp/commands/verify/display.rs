@@ -68,6 +68,25 @@ pub(crate) fn missing(unproved: Unproved) -> String {
     format!("{unproved}{advice}")
 }
 
+/// [RCP-22] Says where the user knows the signer. If that alone does not make it trusted, it adds the pin.
+pub(crate) fn known_node(exchange: &Exchange) -> Option<String> {
+    let addresses = Some(exchange.known_at.join(", ")).filter(|it| !it.is_empty())?;
+    let advice = match exchange.unproved {
+        Some(Unproved::UnpinnedNode(node)) => {
+            format!("; if you expect that node, pass --pin {node}")
+        }
+        _ => String::new(),
+    };
+    Some(format!("the node is known at {}{advice}", printable(&addresses)))
+}
+
+/// Adds the addresses of [`known_node`] to JSON.
+pub(crate) fn add_addresses(exchange: &Exchange, view: &mut Value) {
+    if !exchange.known_at.is_empty() {
+        view["known_at"] = json!(exchange.known_at);
+    }
+}
+
 /// The lines under the verdict.
 pub(super) struct Facts<'a> {
     pub(super) verdict: &'a ProofVerdict,
@@ -116,7 +135,7 @@ impl Facts<'_> {
         if !self.is_brief && *self.verdict != partial::VERDICT {
             lines.extend(self.layers());
         }
-        lines
+        known_node(exchange).into_iter().chain(lines).collect()
     }
 
     /// Says who sent which request, and when.
@@ -295,6 +314,7 @@ pub(crate) fn exchange_json(exchange: &Exchange, verdict: &ProofVerdict) -> Valu
     let mut view = cmtp_client::json(&exchange.replay);
     view["verdict"] = json!(verdict.name());
     view["caveats"] = json!(exchange.full_caveats());
+    add_addresses(exchange, &mut view);
     if let Some(Certificate { fleet, number, .. }) = exchange.certificate {
         view["fleet"] = json!({ "id": Pin::Fleet(fleet).to_string(), "node": number });
     }

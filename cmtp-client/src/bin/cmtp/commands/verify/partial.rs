@@ -4,6 +4,8 @@ use cmtp_codec::PublicKey;
 use cmtp_view::{Exchange, ProofVerdict, Unproved};
 use serde_json::{Value, json};
 
+use crate::commands::verify::display;
+
 /// It is never authentic, because the file does not show how the exchange ended.
 pub(crate) const VERDICT: ProofVerdict = ProofVerdict::Consistent(Unproved::Incomplete);
 
@@ -19,6 +21,7 @@ pub(crate) fn headline(exchange: &Exchange) -> String {
             format!("{UNTIED}; pass --pin, and --key-list unless the file is from ?partial=keys")
         }
         (None, Some(Unproved::UnknownNode(_))) => format!("{UNTIED}; pass --pin, or check its DID"),
+        (None, Some(Unproved::UnpinnedNode(_))) => format!("{UNTIED}; pass --pin"),
         (None, Some(cause)) => format!("{UNTIED}: {cause}"),
     };
     let layers = exchange.replay.message.links.len();
@@ -28,6 +31,7 @@ pub(crate) fn headline(exchange: &Exchange) -> String {
 /// Adds the members that only the JSON of a partial file has.
 pub(crate) fn describe(exchange: &Exchange, view: &mut Value) {
     view["sealed_layers"] = json!(exchange.replay.message.links.len());
+    display::add_addresses(exchange, view);
     view["node"] = json!(signer(exchange).map(|node| node.to_string()));
 }
 

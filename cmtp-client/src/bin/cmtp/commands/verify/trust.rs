@@ -1,5 +1,6 @@
 //! The nodes that the user trusts, for every command that reads a saved exchange.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::anyhow;
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use cmtp_client::audit::kept_roster;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
 use cmtp_codec::fleet::Pin;
-use cmtp_codec::{ProcessVerdict, Replay, Verified};
+use cmtp_codec::{ProcessVerdict, PublicKey, Replay, Verified};
 use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, Unproved, evaluate};
 
 use crate::commands::verify::{display, partial};
@@ -21,7 +22,7 @@ pub(crate) fn expectations(pin: Option<impl Into<Pin>>) -> Outcome<Expectations<
         expected.rosters.extend(kept_roster(&home, &fleet).map_err(Failure::usage)?.map(Arc::new));
     }
     if pin.is_none() {
-        expected.known_nodes = known_nodes()?.iter().flat_map(KnownNodes::roots).collect();
+        expected.known_nodes = known_nodes()?;
     }
     // [RCP-17] Unreadable lists count as missing.
     let stored = Home::from_env().ok().and_then(|home| KnownKeys::in_home(&home).all().ok());
@@ -48,6 +49,18 @@ pub(crate) fn replay(
 ) -> Outcome<Verified<Replay>> {
     let pin = pin.map(Into::into);
     Ok(valid(&report(file, pin)?, pin)?.replay.clone())
+}
+
+/// Returns the exchange of a report, if `cmtp verify` would exit 0. Otherwise it fails with that exit code.
+pub(crate) fn authentic(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
+    let exchange = valid(report, pin)?;
+    if report.verdict.is_success() {
+        return Ok(exchange);
+    }
+    let mut clauses = vec![display::cause(&report.verdict, pin)];
+    clauses.extend(display::known_node(exchange));
+    let error = anyhow!("{}: {}", report.verdict.name(), clauses.join("; "));
+    Err(Failure::new(Exit::NotAuthentic, error))
 }
 
 /// Returns the exchange of a report, unless its verdict ends the command.
@@ -103,10 +116,10 @@ pub(crate) fn check_known_nodes(pin: Option<&impl Into<Pin>>) -> Outcome<()> {
     Ok(())
 }
 
-/// Loads the known nodes. Returns `None` if there is no home directory.
-fn known_nodes() -> anyhow::Result<Option<KnownNodes>> {
+/// Loads the addresses of the known nodes. There are none without a home directory.
+fn known_nodes() -> anyhow::Result<BTreeMap<PublicKey, Vec<String>>> {
     match Home::from_env() {
-        Err(HomeError::Nowhere) => Ok(None),
-        home => Ok(Some(KnownNodes::load(&home?)?)),
+        Err(HomeError::Nowhere) => Ok(BTreeMap::new()),
+        home => Ok(KnownNodes::load(&home?)?.addresses()?),
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::commands::audit::show::find::Found;
 use crate::commands::audit::show::part::Part;
+use crate::commands::verify::display;
 use crate::terminal::printable;
 
 /// A message, and the result of verifying it if it has a seal.
@@ -59,6 +60,7 @@ impl View<'_> {
         view["withheld"] = json!(self.withheld());
         view["caveats"] = json!(self.caveats());
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
+        self.exchange.inspect(|exchange| display::add_addresses(exchange, &mut view));
         view["request"] = self.request_part().json();
         view["response"] = self.response_part().json();
         if let Some(conversation) = self.conversation() {
@@ -135,6 +137,7 @@ impl View<'_> {
                 self.call().is_body_omitted().then(|| "the body of the API's error".to_owned()),
             ),
             ("verdict", Some(self.verdict())),
+            ("signer", self.exchange.and_then(display::known_node)),
             ("peer", self.attestation().map(|it| it.peer_text())),
         ]
     }
