@@ -7,6 +7,7 @@ mod archived;
 mod directory;
 mod erasure_notes;
 mod error;
+mod log;
 mod pruned;
 mod refill;
 mod removed;

@@ -102,10 +102,13 @@ class Basics(Single):
         (node.data / "policies/late.cedar").write_text('forbid (principal, action, resource in Fqmn::"0xS:orders:closed");')
         until("the policy is in force", lambda: node.get("/closed", self.bob).status == 403)
         self.assertEqual(node.stop(), 0)
+        self.audit()
         shutil.rmtree(node.data)
         node.config.unlink()
 
         node.config = self.restore()["config"]
+        # [ARC-9] The auditor has seen the log, so a directory without it would be invalid.
+        self.assertTrue(self.cmtp("audit", "verify", node.data, "--pin", self.pin).stdout.startswith("sound"))
         node.start()
         self.assertEqual(node.did, self.pin)
         calls = [("/", self.bob), ("/", carl), ("/closed", self.bob), (erased, self.ada)]

@@ -133,6 +133,10 @@ class Pruning(Single):
 
     def assert_restored(self):
         self.assertGreaterEqual(base_of(self.node), self.end)
+        # [ARC-9]
+        unstarted = self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, "--since", "2h", code=None)
+        self.assertIn(unstarted.returncode, (0, 5), unstarted.both)
+        self.assertNotIn("no checkpoint", unstarted.both)
         self.node.start()
         self.assertEqual(self.store("get", "color").stdout.strip(), "a current value")
         self.assertIn("410", self.store("get", "secret", code=1).stderr)

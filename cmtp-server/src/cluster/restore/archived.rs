@@ -16,8 +16,7 @@ use cmtp_spec::EntryType;
 
 use crate::clock;
 use crate::cluster::restore::erasure_notes::ErasureNotes;
-use crate::cluster::restore::pruned;
-use crate::cluster::restore::{RestoreError, at};
+use crate::cluster::restore::{RestoreError, at, log, pruned};
 use crate::config::JOURNAL;
 use crate::node::repeat::Removals;
 use crate::node_keys::NodeKeys;
@@ -125,15 +124,16 @@ pub(super) fn extend(
     let checkpoint = checkpoint
         .ok_or_else(|| unusable(archive, "it has no checkpoint of this node; check archive.url"))?;
     // A stranger could otherwise make the archive end at any commit.
-    let log = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
-    let key = log.map(|number| keys.log_key(number)).transpose()?;
-    if key.is_none_or(|key| read(checkpoint.note(), &key).is_err()) {
+    let number = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
+    let key = number.map(|number| keys.log_key(number)).transpose()?;
+    let tree = key.and_then(|key| read(checkpoint.note(), &key).ok());
+    let Some((number, tree)) = number.zip(tree) else {
         return Err(unusable(archive, "the node has not signed its checkpoint"));
-    }
+    };
     let (directory, node) = (staging.join(JOURNAL), archive.did);
     let (next, size) = base.as_ref().map_or((size, size), |it| (it.index, 0));
     match base {
-        Some(base) => pruned::replace_journal(staging, archive, base, log.unwrap_or(0), keys)?,
+        Some(base) => pruned::replace_journal(staging, archive, base, number, keys)?,
         None => finish_logs(&directory, &node, u64::MAX).map_err(at(&directory))?,
     }
     let mut source = Journal::of_archive(archive.clone(), next);
@@ -157,6 +157,7 @@ pub(super) fn extend(
     }
     append(&directory, &node, commits).map_err(at(&directory))?;
     let mut extended = verify(staging, size, archive, checkpoint.untrusted())?;
+    log::write(staging, number, &tree, keys)?;
     let claim = archive.keys.get(NodeArchive::CLAIM).map_err(AuditError::from)?;
     let claim = claim.and_then(|it| SignedCheckpoint::parse(str::from_utf8(&it.bytes).ok()?).ok());
     extended.claim = claim.filter(|it| it.untrusted().size > extended.tree.size);

@@ -73,7 +73,7 @@ impl LogDir {
     }
 
     /// Takes the [`Self::older_tiles`] that this log lacks from the node's other logs.
-    pub(super) fn share_older_tiles(&self, base: &Base) -> io::Result<()> {
+    pub(crate) fn share_older_tiles(&self, base: &Base) -> io::Result<()> {
         if base.index == 0 {
             return Ok(());
         }
