@@ -230,6 +230,11 @@ impl Maker {
         let entry =
             TeamEntry { salt: Random([0; 32]), time: self.time, key: self.caller.public(), change };
         self.note(EntryType::TEAM, &serde_json::to_vec(&entry).expect("an entry serializes"));
+        self.wait(seconds);
+    }
+
+    /// Lets `seconds` pass.
+    pub const fn wait(&mut self, seconds: u64) {
         self.time += seconds * 1_000_000;
     }
 

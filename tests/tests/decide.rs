@@ -2,6 +2,7 @@
 
 use cmtp_client::policy::Policies;
 use cmtp_codec::http::DoorUser;
+use cmtp_codec::log::{Checkpoint, log_origin};
 use cmtp_codec::{Body, Digest, Field, Layer, PolicyFiles, Salt};
 use cmtp_spec::{ConnectionKind, EntryType, FieldIndex, Status, Step, binding};
 use cmtp_tests::archive::{Maker, Plan};
@@ -296,6 +297,27 @@ fn an_opaque_path_is_found_wherever_it_could_avoid_a_policy() {
         audit(opaque, &user, "")
             .assert_finds("4 denied-target", "the user is not permitted the whole API");
         assert_eq!(audit(ordinary, &user, forbid).count("decisions-not-checked"), 1);
+    }
+}
+
+#[test]
+fn a_restore_excuses_a_decision_only_while_a_lost_token_could_be_valid() {
+    // [POL-13]
+    for (is_restored, seconds, findings) in [(false, 0, 1), (true, 900, 0), (true, 3_600, 1)] {
+        let mut forger = Forger::new();
+        let staff = r#"@id("staff") permit (principal in Group::"staff", action, resource);"#;
+        forger.admit = forger.note_set(staff.to_owned(), "staff");
+        if is_restored {
+            let origin = log_origin(&forger.maker.key_list().root, 0);
+            let cited = Checkpoint { origin, size: 0, root: Digest::of(b"") };
+            forger.maker.open_log(1, &cited.text());
+        }
+        forger.maker.wait(seconds);
+        let put = forger.put("a");
+        forger.write(put, version(1));
+        let verdict = forger.audit("--policies journal");
+        let counts = ["findings", "decisions-not-checked"].map(|it| verdict.count(it));
+        assert_eq!(counts, [findings, 1 - findings], "{seconds}: {verdict:?}");
     }
 }
 

@@ -21,12 +21,18 @@ use crate::audit::policy_sets::PolicySets;
 use crate::audit::subjects::Subjects;
 
 /// Re-evaluates policy decisions, using the sets in the journal and any that the auditor supplies.
+///
+/// A fact that only a missing message could give is unknown, and is no ground for a finding. That
+/// applies to the holders of tokens and the names of contracts. All other facts are from entries that
+/// are never erased, expired or pruned.
 #[derive(Clone, Debug, Default)]
 pub struct Decisions {
     sets: PolicySets,
     subjects: Subjects,
     peers: PeerRights,
     indirect: IndirectTargets,
+    /// The index after the last commit.
+    next: u64,
 }
 
 impl Decisions {
@@ -67,6 +73,12 @@ impl Decisions {
     /// Checks a commit that the auditor has processed.
     pub(crate) fn check(&mut self, commit: &Commit, auditor: &mut Auditor) {
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
+            // [AUD-31] [POL-13] Entries that were pruned, or lost in a restore, may have been any logins.
+            let is_restore = piece.entry.entry_type == EntryType::OPENED && index > 0;
+            if index > self.next || is_restore {
+                self.subjects.learn_gap(piece.entry.time);
+            }
+            self.next = index + 1;
             if piece.entry.entry_type == EntryType::POLICY {
                 self.sets.learn(piece);
             } else if piece.entry.entry_type == EntryType::CONFIG {
@@ -149,9 +161,10 @@ impl Decisions {
         }
         let token = admit.digest(FieldIndex::TOKEN_DIGEST).unwrap_or(Digest::ZERO);
         let (granted, subject) = self.subjects.of(&token);
-        // [POL-13] An erased login had the subject that the node evaluated. The node's listener never logs in.
+        // [POL-13] A missing login had the subject that the node evaluated. The node's listener never logs in.
         let is_listener = Door::of(links).is_some_and(|door| door.is_in_node);
-        let is_subject_lost = !is_listener && self.subjects.may_mistake(&origin.actor, &token);
+        let is_subject_lost =
+            !is_listener && self.subjects.may_mistake(&origin.actor, &token, admit.time);
         let mut first = None;
         for subject in self.subjects.with_team(&origin.actor, &subject, admit.time) {
             let decide = |target: &Fqmn| {

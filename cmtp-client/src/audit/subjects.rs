@@ -1,6 +1,6 @@
 //! Lookup of a token's holder by the token's digest, from the sessions in the journal.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use cmtp_codec::journal::{Record, read_links};
@@ -13,17 +13,17 @@ use cmtp_spec::{FieldIndex, Opcode, SECOND, Step, binding, limits};
 /// The subjects of tokens.
 ///
 /// A session's tokens appear in the responses to its consent and renewals, with the groups and
-/// attributes of its grant. Any other token is from the operator, and has an empty subject.
+/// attributes of its grant. Any other token is from the operator, and has an empty subject, unless a
+/// message that is gone may have issued it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subjects {
     empty: Arc<Subject>,
     grants: HashMap<GrantName, Arc<Subject>>,
-    /// Subjects by token digest.
-    tokens: HashMap<Digest, Arc<Subject>>,
-    /// The senders of unreadable messages that may have issued a token.
-    lost_logins: HashSet<PublicKey>,
-    /// Whether such a message has lost its sender too.
-    has_lost_any_login: bool,
+    /// Subjects by token digest. It is `None` if the grant's consent is gone.
+    tokens: HashMap<Digest, Option<Arc<Subject>>>,
+    /// The latest time at which a message that is gone may have issued a token, by its sender. The
+    /// sender is `None` if that is gone too.
+    lost_logins: HashMap<Option<PublicKey>, u64>,
     team: Team,
     /// The earlier groups of each persona, oldest first, with the time of their replacement.
     replaced: HashMap<PublicKey, Vec<(TeamGroups, u64)>>,
@@ -87,16 +87,28 @@ impl Subjects {
             return;
         }
         let cores = record.hidden.cores(&record.entry.seal).and_then(|it| read_links(it, 0).ok());
-        match cores.as_ref().and_then(|cores| cores.first()) {
-            Some(origin) => _ = self.lost_logins.insert(origin.actor()),
-            None => self.has_lost_any_login = true,
-        }
+        let sender = cores.as_ref().and_then(|cores| cores.first()).map(Link::actor);
+        self.lose_login(sender, record.entry.time);
     }
 
-    /// Returns whether [`Subjects::of`] may take a session's token of `persona` for the operator's.
-    pub(crate) fn may_mistake(&self, persona: &PublicKey, token: &Digest) -> bool {
-        (self.has_lost_any_login || self.lost_logins.contains(persona))
-            && !self.tokens.contains_key(token)
+    /// Records that the journal lacks messages up to `time`, because of pruning or a restore.
+    pub(crate) fn learn_gap(&mut self, time: u64) {
+        self.lose_login(None, time);
+    }
+
+    fn lose_login(&mut self, sender: Option<PublicKey>, time: u64) {
+        let latest = self.lost_logins.entry(sender).or_default();
+        *latest = time.max(*latest);
+    }
+
+    /// [POL-13] Returns whether [`Subjects::of`] may take a session's token for the operator's, in a
+    /// request of `persona` that was admitted at `time`.
+    pub(crate) fn may_mistake(&self, persona: &PublicKey, token: &Digest, time: u64) -> bool {
+        if let Some(subject) = self.tokens.get(token) {
+            return subject.is_none();
+        }
+        let lost = self.lost_logins.get(&None).max(self.lost_logins.get(&Some(*persona)));
+        lost.is_some_and(|issued| time <= issued.saturating_add(LOST_TOKEN_LIFETIME))
     }
 
     fn add_token(&mut self, serve: &Layer) {
@@ -107,16 +119,21 @@ impl Subjects {
             let subject = Subject { groups, attributes: granted.attributes };
             self.grants.insert(issued.grant, Arc::new(subject));
         }
-        if let Some(subject) = self.grants.get(&issued.grant) {
-            self.tokens.insert(Digest::of(issued.token.as_bytes()), Arc::clone(subject));
+        let subject = self.grants.get(&issued.grant).cloned();
+        // In a complete journal, every grant has its consent.
+        if subject.is_some() || !self.lost_logins.is_empty() {
+            self.tokens.insert(Digest::of(issued.token.as_bytes()), subject);
         }
     }
 
     /// Returns the source of a token and the subject of its holder.
     pub(crate) fn of(&self, token: &Digest) -> (GrantedBy, Arc<Subject>) {
-        match self.tokens.get(token) {
+        match self.tokens.get(token).and_then(Option::as_ref) {
             Some(subject) => (GrantedBy::Session, Arc::clone(subject)),
             None => (GrantedBy::Operator, Arc::clone(&self.empty)),
         }
     }
 }
+
+/// The time for which a token may be accepted after its entry. Both times may be skewed.
+const LOST_TOKEN_LIFETIME: u64 = (limits::TOKEN_LIFETIME_MAX + 2 * limits::CLOCK_SKEW_MAX) * SECOND;

@@ -88,6 +88,38 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
 }
 
 #[tokio::test]
+async fn a_pruned_or_forgotten_login_leaves_its_decisions_unchecked_and_not_wrong() {
+    // [AUD-31] [POL-13]
+    let mut scene = Scene::new(AGES);
+    let users = [Home::new(), Home::new()];
+    let run = |scene: &Scene, user: &Home, line: &str| {
+        let line = line.replace('~', &scene.node.url(""));
+        scene.clock.cmtp(user, &Vec::from_iter(line.split(' '))).succeeded();
+    };
+    for user in &users {
+        scene.cmtpd(&format!("policy allow 0xS:0x001 --as {} --write", user.did));
+        run(&scene, user, "login ~ --yes");
+    }
+    let logins = scene.run("audit search ~ --target 0xIW:session:consent --json").out();
+    let login: Value = serde_json::from_str(logins.lines().last().unwrap()).unwrap();
+    // The value outlives the renewal of its token.
+    scene.at(1);
+    run(&scene, &users[0], "put ~0x001:first x");
+    scene.cmtpd(&format!("erase --forget {} --yes", login["index"]));
+    scene.add_entries(600);
+    scene.prune_at(9).await;
+    // This renewal remains, but its consent does not.
+    scene.at(10);
+    run(&scene, &users[1], "put ~0x001:second x");
+    run(&scene, &users[0], "put ~0x001:third x");
+    scene.stop();
+    scene.home = Home::new();
+    let audit = scene.audit(scene.node.data(), &["--since", "2h", "--policies", "journal"]);
+    assert_eq!(audit["verdict"], "sound", "{audit}");
+    assert!(audit["counts"]["decisions-not-checked"].as_u64() >= Some(2), "{audit}");
+}
+
+#[tokio::test]
 async fn a_forged_base_or_a_missing_commit_is_rejected() {
     // [PRU-1]
     let mut scene = Scene::new(AGES);
