@@ -101,6 +101,10 @@ fn only_the_true_claim_of_its_caller_passes() {
 
     scene.claim(&proofs, &format!("--at-least {SUM} --at-most {SUM}")).succeeded();
     assert_eq!(scene.verify(&["--json"]).succeeded().json()["at_least"], SUM);
+    // [RCP-22] The maker knows both nodes.
+    let mut unpinned = scene.home.command();
+    let unpinned = unpinned.args(["verify", "--for", READER]).arg(&scene.file).output().unwrap();
+    assert_has(&unpinned.exited(5).out(), &["one of several known nodes", &scene.nodes[0].address]);
     let unnamed = Home::empty().command().arg("verify").arg(&scene.file).output().unwrap();
     assert_has(&unnamed.exited(2).err(), &["is a claim", "--for"]);
     assert_has(&scene.verify(&["--for", "Elm Lettings"]).exited(4).err(), &["another reader"]);

@@ -24,14 +24,22 @@ fn each_vector_gets_its_verdict() {
     for case in vectors["testGroups"][0]["tests"].as_array().unwrap() {
         fs::write(&file, bytes(&case["input"])).unwrap();
         let pin = PublicKey(bytes(&case["pin"]).try_into().unwrap()).to_string();
-        let mut command = home.command();
-        command.args(["verify", "--json", "--pin", &pin]).arg(&file);
-        if case["keyList"].is_string() {
-            fs::write(&list, bytes(&case["keyList"])).unwrap();
-            command.arg("--key-list").arg(&list);
-        }
-        let output = command.output().unwrap();
+        let [output, replayed] = [&["verify"][..], &["audit", "replay"]].map(|name| {
+            let mut command = home.command();
+            command.args(name).args(["--json", "--pin", &pin]).arg(&file);
+            if case["keyList"].is_string() {
+                fs::write(&list, bytes(&case["keyList"])).unwrap();
+                command.arg("--key-list").arg(&list);
+            }
+            command.output().unwrap()
+        });
         let view = output.json();
+        assert_eq!(
+            (replayed.status, &replayed.json()["verdict"]),
+            (output.status, &view["verdict"]),
+            "{}",
+            case["comment"]
+        );
         let text = |name: &str| view["http_request"][name].as_str();
         let request = text("method")
             .map(|it| format!("{it} {}{}", text("api").unwrap_or("?"), text("path").unwrap()));
@@ -55,6 +63,59 @@ fn each_vector_gets_its_verdict() {
             "invalid" => 4,
             _ => 5,
         });
+    }
+}
+
+#[test]
+fn without_a_pin_only_the_one_known_node_is_trusted() {
+    // [RCP-22]
+    let (shop, bank) = (Fixture::start(""), Home::new().did);
+    let [proof, copy] = ["proof.cmtp", "copy.cmtp"].map(|it| shop.home.file(it));
+    let [proof, copy, data] = [&proof, &copy, shop.node.data()].map(|it| it.to_str().unwrap());
+    shop.succeeds("call", "0xS:echo", &["--data", "hi", "--save", proof]);
+    shop.home.cmtp(["disclose", proof, "-o", copy]).succeeded();
+    let call = shop.home.cmtp(["audit", "search", data, "--target", "0xS:echo", "--json"]);
+    let entry = call.json()["index"].to_string();
+    let (did, pin) = (&shop.node.did, format!("--pin {}", shop.node.did));
+    // The known nodes, the node of a known domain, and whether the shop is trusted.
+    for (nodes, domain, is_trusted) in [
+        (String::new(), None, false),
+        (format!("bank:1 {bank}"), None, false),
+        (format!("shop:1 {did}"), None, true),
+        (format!("shop:1 {did}\nshop:2 {did}"), Some(did), true),
+        (format!("shop:1 {did}\nbank:1 {bank}"), None, false),
+        (format!("shop:1 {did}"), Some(&bank), false),
+    ] {
+        let home = Home::empty();
+        fs::create_dir_all(home.file("known_domains")).unwrap();
+        fs::write(home.file("known_nodes"), &nodes).unwrap();
+        if let Some(did) = domain {
+            fs::write(home.file("known_domains/did:web:example.com"), did).unwrap();
+        }
+        let is_known = nodes.contains("shop");
+        let (verdict, exit) = if is_trusted { ("authentic", 0) } else { ("consistent", 5) };
+        for (command, exit) in [
+            (&["verify", copy][..], exit),
+            (&["audit", "replay", copy], exit),
+            (&["inspect", copy], 0),
+            (&["audit", "show", data, &entry], 0),
+        ] {
+            let run = |more: &[&str]| home.command().args(command).args(more).output().unwrap();
+            let (text, view) = (run(&[]).exited(exit).out(), run(&["--json"]).exited(exit).json());
+            let case = format!("{command:?} with {nodes:?} and {domain:?}: {text}");
+            assert_eq!(view["verdict"], verdict, "{case}");
+            assert_eq!(view["known_at"][0] == "shop:1", is_known, "{case}");
+            assert_eq!(text.contains("known at shop:1"), is_known, "{case}");
+            assert_eq!(text.contains(&pin), is_known && !is_trusted, "{case}");
+            assert_eq!(run(&["--json", "--pin", did]).succeeded().json()["verdict"], "authentic");
+        }
+        for command in [&["verify"][..], &["audit", "replay"]] {
+            let both = home.command().args(command).args([proof, copy]).output().unwrap();
+            let text = both.exited(exit).out();
+            let (whole, part) = text.split_once(&format!("{copy}:")).unwrap();
+            assert!(!whole.contains("withh") && part.contains("withh"), "{text}");
+        }
+        home.cmtp(["audit", "verify", data]).exited(exit);
     }
 }
 
@@ -119,11 +180,12 @@ fn a_given_key_list_does_not_hide_a_known_theft() {
     for (archive, exit, text) in
         [(old, 5, "possibly compromised"), (foreign, 2, "is the key list of")]
     {
-        let mut verify = fixture.home.command();
-        let output =
-            verify.arg("verify").arg(&proof).arg("--key-list").arg(archive.join("key-list"));
-        let output = output.output().unwrap().exited(exit).both();
-        assert!(output.contains(text), "{output}");
+        for name in [&["verify"][..], &["audit", "replay"]] {
+            let mut command = fixture.home.command();
+            command.args(name).arg(&proof).arg("--key-list").arg(archive.join("key-list"));
+            let output = command.output().unwrap().exited(exit).both();
+            assert!(output.contains(text), "{output}");
+        }
     }
 }
 
