@@ -86,6 +86,7 @@ impl Inspect {
             (Some(exchange), false) => {
                 let known = display::known_node(exchange).map(|it| format!("signer   {it}\n"));
                 write_tree(cmtp_client::tree(&exchange.replay, style))?;
+                // A narrow terminal must not shorten the pin.
                 terminal::write_out(known.unwrap_or_default().as_bytes())?;
             }
             (None, false) => write_tree(salvaged(&bytes, style))?,

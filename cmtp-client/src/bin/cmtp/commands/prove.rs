@@ -107,6 +107,8 @@ pub(crate) fn replace(
             "{name} is unchanged: the node's proof does not make it authentic"
         ))
     })?;
+    // Whether the old file suffices must not depend on the other nodes that the user knows.
+    let saved = verify::replay(saved.message.to_stored(), root).unwrap_or(saved);
     // The node can send any line in a witness's name, so only the same bytes replace a cosignature.
     let old = cosignatures(&saved.message);
     let new = cosignatures(message);
