@@ -150,7 +150,9 @@ fn check_terms(text: &[u8], links: &[Link], outcome: &Outcome) {
     assert!(!links.iter().any(|link| search.push(link)) && !search.end());
     let Some(terms) = terms.take().map(HashSet::<u64>::from_iter) else { return };
     match outcome {
-        Outcome::Found => assert!(Terms::of(text).all(|term| terms.contains(&term))),
+        Outcome::Found | Outcome::Absent(Some(SearchGap::UnclearWord)) => {
+            assert!(Terms::of(text).all(|term| terms.contains(&term)));
+        }
         Outcome::Absent(gap) => assert_eq!(gap.as_ref(), search.gap()),
     }
 }
@@ -172,7 +174,7 @@ fn search(flags: u8, text: &[u8], links: &[Link]) -> Outcome {
         search = search.ignore_case();
     }
     if flags & WHOLE_WORD != 0 {
-        search = search.whole_word(|byte| byte.is_ascii_alphanumeric());
+        search = search.extent(cmtp_view::Extent::Word);
     }
     if links.iter().any(|link| search.push(link)) || search.end() {
         return Outcome::Found;

@@ -40,6 +40,11 @@ impl ArchivedCommits {
         &self.parts.archive
     }
 
+    /// Returns the number of entries that a reader must have got by the end, according to the checkpoint.
+    pub(super) fn expected_entries(&self) -> u64 {
+        if self.rounds == 0 || self.archive().revoked().is_some() { 0 } else { self.known }
+    }
+
     /// Returns the commit that starts at entry `next`, or the first one after that which is not pruned.
     pub(super) fn read(&mut self, next: u64) -> Result<Next, AuditError> {
         let next = self.base.stored_from(next).start;

@@ -14,6 +14,7 @@ use cmtp_journal::{Cause, DamagedFile, Item, KeySource, Reader, Step, files};
 use crate::archive::NodeArchive;
 use crate::audit::archived::ArchivedCommits;
 use crate::audit::error::AuditError;
+use crate::audit::log::LogReader;
 
 /// A sequential reader of a journal's files.
 ///
@@ -139,6 +140,17 @@ impl Journal {
             Source::Archive(commits) => Some(commits.archive()),
             Source::Folder(_) => None,
         }
+    }
+
+    /// The number of entries in the checkpoint, or 0 without one. A running node may be ahead of this reader, so its
+    /// directory has 0 too.
+    pub(super) fn checkpoint_size(&self) -> u64 {
+        if let Source::Archive(commits) = &self.source {
+            return commits.expected_entries();
+        }
+        let data = self.folder.parent().filter(|it| !super::is_locked_by_node(it));
+        let checkpoint = data.and_then(LogReader::in_folder).and_then(|it| it.checkpoint().ok()?);
+        checkpoint.map_or(0, |it| it.untrusted().size)
     }
 
     /// Skips the records from now on.

@@ -22,7 +22,8 @@ mod unsearched;
 use std::collections::{BTreeMap, HashMap};
 
 use cmtp_codec::journal::Record;
-use cmtp_view::{SearchBudget, TextSearch};
+pub use cmtp_view::Extent;
+use cmtp_view::{SearchBudget, SearchGap, TextSearch};
 
 pub use crate::audit::search::credentials::{CredentialSearch, UserCredentials};
 pub use crate::audit::search::erasure::ErasureMatch;
@@ -48,6 +49,8 @@ pub struct Scan<'a> {
     has_keys: bool,
     names: Names,
     text: Option<RecordSearch<'a>>,
+    /// Whether the text may also be the sender's ID.
+    searches_sender: bool,
     /// The requests in the period that have not ended, by their first entry.
     open: BTreeMap<u64, Request>,
     /// The results of [`Self::search_ahead`], by a message's first entry.
@@ -57,13 +60,18 @@ pub struct Scan<'a> {
 impl<'a> Scan<'a> {
     /// Starts at the first entry. `has_keys` is whether the journal was opened with its record keys.
     pub fn new(filter: &'a Filter, has_keys: bool) -> Self {
-        let text = filter.text.as_deref().map(|text| RecordSearch::new(text).only_content());
+        let extent = filter.extent.unwrap_or_default();
+        let text = filter
+            .text
+            .as_deref()
+            .map(|text| RecordSearch::new(text).only_content().extent(extent));
         let text = if filter.ignore_case { text.map(RecordSearch::ignore_case) } else { text };
         Self {
             filter,
             has_keys,
             names: Names::default(),
             text,
+            searches_sender: true,
             open: BTreeMap::new(),
             ahead: HashMap::new(),
         }
@@ -81,6 +89,13 @@ impl<'a> Scan<'a> {
     #[must_use]
     pub fn reusing(self, compiled: &mut Option<TextSearch>) -> Self {
         Self { text: self.text.map(|text| text.reusing(compiled)), ..self }
+    }
+
+    /// Ignores the IDs of the user and of the caller. The console must not reveal a user's DID.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_sender(self) -> Self {
+        Self { searches_sender: false, ..self }
     }
 
     /// Lets the text also match the whole name of a header.
@@ -128,7 +143,7 @@ impl<'a> Scan<'a> {
             request.add_searched(searched);
         }
         if record.entry.ends_message() {
-            return Some(request);
+            return Some(self.with_sender(request));
         }
         self.open.insert(request.begin, request);
         None
@@ -147,6 +162,13 @@ impl<'a> Scan<'a> {
                 request.add_searched(text.close(*begin));
             }
         }
-        self.open.into_values().collect()
+        std::mem::take(&mut self.open).into_values().map(|it| self.with_sender(it)).collect()
+    }
+
+    fn with_sender(&self, mut request: Request) -> Request {
+        if self.searches_sender && self.filter.has_text_of_sender(&request) {
+            request.gap = Some(SearchGap::InUser);
+        }
+        request
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cmtp_base::text::spellings;
 use cmtp_codec::Link;
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_view::{SearchBudget, SearchGap, TextSearch};
+use cmtp_view::{Extent, SearchBudget, SearchGap, TextSearch};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
 ///
@@ -14,6 +14,7 @@ use cmtp_view::{SearchBudget, SearchGap, TextSearch};
 pub(crate) struct RecordSearch<'a> {
     text: &'a str,
     ignores_case: bool,
+    extent: Extent,
     /// The search before a message's first layer. It is made on first use, because `new` is `const`.
     start: Option<TextSearch>,
     /// The open messages, by their first entry.
@@ -48,6 +49,7 @@ impl<'a> RecordSearch<'a> {
         Self {
             text,
             ignores_case: false,
+            extent: Extent::Anywhere,
             start: None,
             open: BTreeMap::new(),
             buffered: 0,
@@ -70,15 +72,26 @@ impl<'a> RecordSearch<'a> {
         Self { is_in_fields, ..self }
     }
 
+    pub(super) fn extent(self, extent: Extent) -> Self {
+        Self { extent, ..self }
+    }
+
     pub(super) fn within(self, budget: SearchBudget) -> Self {
         Self { budget: Some(budget), ..self }
     }
 
     /// Returns a second search for the same text, which has read nothing.
     pub(super) fn again(&self) -> Self {
-        let Self { text, ignores_case, is_in_fields, .. } = *self;
+        let Self { text, ignores_case, extent, is_in_fields, .. } = *self;
         let start = self.start.clone();
-        Self { ignores_case, start, is_in_fields, budget: self.budget.clone(), ..Self::new(text) }
+        Self {
+            ignores_case,
+            extent,
+            start,
+            is_in_fields,
+            budget: self.budget.clone(),
+            ..Self::new(text)
+        }
     }
 
     /// Compiles the text only if `compiled` is empty, and leaves the result there.
@@ -170,7 +183,7 @@ impl<'a> RecordSearch<'a> {
         // `spellings` would also drop a line end.
         let others = if text.ends_with(['\r', '\n']) { Vec::new() } else { spellings(text) };
         let others = others.iter().map(|it| it.as_str()).filter(|it| *it != text);
-        let search = TextSearch::any_of([text].into_iter().chain(others));
+        let search = TextSearch::any_of([text].into_iter().chain(others)).extent(self.extent);
         if self.ignores_case { search.ignore_case() } else { search }
     }
 

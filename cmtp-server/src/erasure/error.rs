@@ -87,7 +87,7 @@ pub enum Gap {
     Damaged(Box<JournalFault>),
     /// This many messages were not fully searched.
     #[error(
-        "{} could not be fully searched; check the listed entries with `cmtp audit show`, and erase \
+        "{} could not be fully searched, or matched only in part; check the listed entries with `cmtp audit show`, and erase \
          them by number if they match",
         count(*.0, "message", "messages")
     )]

@@ -8,7 +8,7 @@ use cmtp_codec::http::{ApiName, ApiPath, Attribution, DoorUser, Look};
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
-use cmtp_view::{Postdated, SearchGap, TextSearch};
+use cmtp_view::{Extent, Postdated, SearchGap, TextSearch};
 use serde_json::Value;
 
 use crate::erasure::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
@@ -56,12 +56,12 @@ enum Kind {
 
 impl Subject {
     fn new(text: &str, words: &[&str], kind: Kind) -> Self {
-        let search = TextSearch::any_of(words).whole_word(continues_word);
+        let search = TextSearch::any_of(words).extent(Extent::DelimitedWord);
         Self { text: text.to_owned(), kind, search: Some(search) }
     }
 
     pub(super) fn matches(filter: &Filter, api: Option<&ApiName>) -> Self {
-        let kind = Kind::Matches { filter: Box::new(filter.clone()), api: api.cloned() };
+        let kind = Kind::Matches { filter: Box::new(filter.for_erasure()), api: api.cloned() };
         Self { text: "the filters".to_owned(), kind, search: None }
     }
 
@@ -208,8 +208,8 @@ impl Mentions<'_> {
             return Mention::Found;
         }
         match search.gap() {
-            // A hash has no text that could remain.
-            None | Some(SearchGap::Withheld) => Mention::Absent,
+            // A hash has no text that could remain, and a longer name is another subject's.
+            None | Some(SearchGap::Withheld | SearchGap::InWord) => Mention::Absent,
             Some(gap) => Mention::Unknown(gap.clone()),
         }
     }
@@ -314,11 +314,6 @@ fn names(value: &Value, dids: &[String]) -> bool {
         }
         _ => false,
     }
-}
-
-/// `a:b` is a whole word in `a:b:c`, but not in `a:bc` or `a:bé`.
-fn continues_word(byte: u8) -> bool {
-    !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-_.~%@".contains(&byte)
 }
 
 #[cfg(test)]

@@ -98,6 +98,7 @@ impl Fleet {
         if *filter == Filter::default() {
             return Err(FleetError::Filter);
         }
+        let filter = &filter.for_erasure();
         let roster = self.roster()?;
         self.check_has_nodes(&roster)?;
         let mut credentials = UserCredentials::default();

@@ -42,11 +42,13 @@ class Filters(Fleet):
         retired.stop()
         self.fleet("retire", retired.name, "--yes")
         self.restart(running)
+        plan = self.plan("--text", "OE@example.com", code=1)
+        self.assertEqual((len(plan["messages"]), len(plan["unsearched"])), (0, 2))
         for filters, count in [
             (["--of", "orders/v1/users/ada"], 4),
             (["--target", "orders/v1/cards/**", "--method", "POST", "--since", "1h"], 2),
             (["--target", "0xSW:orders:v1:cards:*"], 0),
-            (["--text", "zoe@example.com", "--ignore-case"], 2),
+            (["--text", "oe@example.com", "--ignore-case", "--within-words"], 2),
             (["--status", "5xx", "--writes"], 2),
             (["--user", "api_key/bob", "--for", "orders", "--target", "orders/v1/notes"], 2),
             (["--id", link], 1),

@@ -187,6 +187,21 @@ fn compression_bombs_take_bounded_memory_and_are_reported() {
 }
 
 #[test]
+fn an_archive_that_is_shorter_than_its_checkpoint_fails_a_search() {
+    let home = Home::empty();
+    let plan = Plan { entries: 60, file_entries: 20, commit_entries: 5, is_archive: true };
+    let archive = Archive::make(&home.file("a"), plan);
+    passes(&home, "audit search a");
+    let last = format!("{:020}.", archive.files.last().unwrap());
+    for file in fs::read_dir(archive.folder.join("journal")).unwrap().map(Result::unwrap) {
+        if file.file_name().to_str().unwrap().starts_with(&last) {
+            fs::remove_file(file.path()).unwrap();
+        }
+    }
+    says(&home, "audit search a", 4, &format!("of its {} entries", archive.entries));
+}
+
+#[test]
 fn mistakes_and_damage_are_explained() {
     let home = Home::empty();
     let archive = Archive::make(&home.file("a"), Plan { entries: 60, is_archive: true, ..DATA });

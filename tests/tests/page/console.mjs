@@ -170,6 +170,12 @@ const scenarios = {
     await checkView("unsearched");
     assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
 
+    // [LOK-8] The first page of many matches has not counted the older calls.
+    await search("tea");
+    await searched("Show older calls");
+    await user.shows("At least", "#unsearched");
+    await user.shows("Older calls have not been searched yet", "#notes");
+
     // The test holds the search's first page back.
     await user.send("Fetch.enable", { patterns: [{ urlPattern: "*/calls?*" }] });
     await search("absent");
@@ -250,7 +256,7 @@ const scenarios = {
     await search("");
     for (const [path, shown] of [
       ["orders/v1/orders/77", "1 call."], [`https://localhost:${port}/v1/orders/77/notes`, "1 call."], ["POST orders/v1/orders/77/notes", "1 call."],
-      ["/v1/orders/{id}", "2 calls."], ["/v1/ord*", "one whole segment"], ["/v1/orders?page=2", "takes no query"],
+      ["0xSW:orders:v1:orders:77:notes", "1 call."], ["/v1/orders/{id}", "2 calls."], ["/v1/ord*", "one whole segment"], ["/v1/orders?page=2", "takes no query"],
     ]) {
       await user.tap("[name=path]");
       await user.type(path);
@@ -267,7 +273,7 @@ const scenarios = {
     await user.shows("over a rate limit (429)", "#chart");
     scene.cmtpd("erase", "--user", "api_key/other", "--forget", "--yes");
     await user.go("llm?text=tea");
-    await user.shows("of any API may have matched", "#notes");
+    await user.shows("Erased and expired calls are never listed", "#notes");
   },
 
   async looks() {

@@ -61,7 +61,10 @@ impl Damaged {
         // The second erasure moves the first one's entry and the revocation to a segment.
         for number in [0, 14] {
             call(&scene, number + 14);
-            scene.cmtpd(&format!("erase --forget --yes --text call-{:02}", number / 14 * 28));
+            scene.cmtpd(&format!(
+                "erase --forget --yes --within-words --text call-{:02}",
+                number / 14 * 28
+            ));
         }
         scene.says("call ~0xS:echo -d last");
         scene.stop();
@@ -244,7 +247,7 @@ impl Damaged {
         };
         if self.start(damage) {
             let (begin, name) = others.swap_remove(others.len() / 2);
-            let erased = self.cmtpd(&format!("erase --forget --yes --text {name}"));
+            let erased = self.cmtpd(&format!("erase --forget --yes --within-words --text {name}"));
             assert!(!hides_call || erased.err().contains(&damage.stem()), "{erased:?}");
             assert!(!self.readable(damage).contains(&begin), "{erased:?}");
             expected.remove(&begin);
@@ -454,7 +457,7 @@ fn a_repair_restores_no_key_while_the_end_of_the_journal_is_missing() {
     let damage = Damage { first: 0, extension: "keys", bytes: 0..0, has_zeros: true };
     let (begin, name) = damaged.other_calls(&[]).remove(0);
     damaged.scene.node.restart();
-    damaged.cmtpd(&format!("erase --forget --yes --text {name}")).succeeded();
+    damaged.cmtpd(&format!("erase --forget --yes --within-words --text {name}")).succeeded();
     damaged.scene.stop();
     // The erasure's entry is in this file, and in no backup.
     let wal = files(&damaged.scene.journal(), &["wal"]).remove(0);

@@ -15,7 +15,7 @@ use cmtp_codec::Layer;
 use cmtp_codec::http::media_type;
 use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
-pub(crate) use crate::body_text::escapes::any_reading;
+pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
 use crate::body_text::events::Events;
 pub use crate::body_text::parts::BodyPart;
 pub(crate) use crate::body_text::parts::{Envelope, HEADERS_END, has_transfer_encoding, messages};
@@ -149,7 +149,15 @@ impl BodyText {
 
     /// Returns whether `matches` accepts any reading of the body: its bytes, its text or the strings
     /// that its events may add up to, each with and without JSON escapes and percent-encoding.
-    pub fn any_reading(&self, mut matches: impl FnMut(&[u8]) -> bool) -> bool {
+    pub fn any_reading(&self, matches: impl FnMut(&[u8]) -> bool) -> bool {
+        self.any_reading_with(Plus::Space, matches)
+    }
+
+    pub(crate) fn any_reading_with(
+        &self,
+        plus: Plus,
+        mut matches: impl FnMut(&[u8]) -> bool,
+    ) -> bool {
         let converted = self.converted.iter().map(|converted| &converted.text);
         let joined = self.events.joined.texts.iter().map(|joined| &joined.text);
         let texts = converted.chain(joined).chain(&self.events.guessed).map(String::as_bytes);
@@ -158,7 +166,7 @@ impl BodyText {
             let converted = self.form_charset.map(|it| it.decode_without_bom_handling(bytes).0);
             matches(bytes) || converted.is_some_and(|text| matches(text.as_bytes()))
         };
-        readings.any(|bytes| any_reading(bytes, &mut matches))
+        readings.any(|bytes| any_reading(bytes, plus, &mut matches))
     }
 
     /// A body with a gap may end within a character.

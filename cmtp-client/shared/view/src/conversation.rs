@@ -18,7 +18,7 @@ pub use crate::conversation::decoder::Side;
 use crate::conversation::decoder::{Decoder, Protocol, has_messages};
 use crate::conversation::frames::Event;
 pub use crate::conversation::message::{DuplexMessage, MessageKind};
-pub use crate::conversation::search::{SearchBudget, SearchGap, Terms, TextSearch};
+pub use crate::conversation::search::{Extent, SearchBudget, SearchGap, Terms, TextSearch};
 pub(crate) use crate::conversation::search::{file_coding, folded};
 use crate::input::Input;
 use crate::value::count;

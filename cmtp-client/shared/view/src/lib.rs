@@ -43,7 +43,7 @@ pub use crate::claim::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
 };
 pub use crate::conversation::{
-    Conversation, DuplexMessage, MessageKind, SearchGap, Side, TextSearch,
+    Conversation, DuplexMessage, Extent, MessageKind, SearchGap, Side, TextSearch,
 };
 #[doc(hidden)]
 pub use crate::conversation::{SearchBudget, Terms};

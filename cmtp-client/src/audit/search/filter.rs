@@ -7,11 +7,11 @@ use cmtp_base::text::{self, BadPattern, BadTime};
 use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PatternError, PublicKey};
 use cmtp_spec::Status;
-use cmtp_view::value;
+use cmtp_view::{Extent, value};
 use uuid::Uuid;
 use uuid::fmt::Simple;
 
-use crate::audit::search::request::{Content, Direction, Request};
+use crate::audit::search::request::{Content, Direction, Request, sent_status};
 use crate::audit::search::target::{TargetPattern, forwarded, readings_of, spellings};
 use crate::audit::summary::{CallRow, Start};
 
@@ -35,7 +35,7 @@ pub struct Filter {
     /// Only writes, including rejected ones.
     #[arg(long)]
     pub writes: bool,
-    /// Only this status, a class such as 5xx, or a range such as 400-599.
+    /// Only this status, a class such as 5xx, or a range such as 400-599. It may be the signed status, or the one that an HTTP client got.
     #[arg(long, value_name = "STATUS", value_parser = text::status_range)]
     pub status: Option<(u16, u16)>,
     /// Only requests from the team member who had this name at the time. Can be repeated.
@@ -60,6 +60,9 @@ pub struct Filter {
     /// Let --text match in upper and lower case.
     #[arg(long, requires = "text")]
     pub ignore_case: bool,
+    /// The place of the text among words. By default, a search accepts any, and an erasure only whole words.
+    #[arg(skip)]
+    pub extent: Option<Extent>,
 }
 
 /// A filter that is invalid, or that no request can match.
@@ -119,6 +122,13 @@ impl Filter {
     pub fn below(&self) -> Option<Self> {
         let target: Vec<_> = self.target.iter().filter_map(TargetPattern::below).collect();
         (!target.is_empty()).then(|| Self { target, ..self.clone() })
+    }
+
+    /// [ERA-10] Returns these filters with the defaults of an erasure.
+    #[must_use]
+    pub fn for_erasure(&self) -> Self {
+        let extent = self.text.as_ref().map(|_| self.extent.unwrap_or(Extent::DelimitedWord));
+        Self { extent, ..self.clone() }
     }
 
     /// Returns the filters that decide which targets match, and no others.
@@ -187,6 +197,10 @@ impl Filter {
             peer: self.peer.clone(),
             text: self.text.clone(),
             ignore_case: self.ignore_case,
+            extent: self.extent,
+            status: self
+                .status
+                .filter(|_| !self.has_status(&[row.entry_status(), row.response_status()])),
             ..Self::default()
         };
         let api = api.filter(|_| start.is_plain);
@@ -198,10 +212,12 @@ impl Filter {
         Some(rest)
     }
 
-    /// Applies the filters that need only the entries of a summary's row, except the period.
+    /// Applies the filters that need only the entries of a summary's row, except the period. Only the records show
+    /// whether a client got 500 in place of the row's status.
     #[doc(hidden)]
     pub fn matches_row_entry(&self, row: &CallRow) -> bool {
-        self.has_entry([row.entry_status(), row.response_status()], row.id, row.is_write)
+        let sent = sent_status(row.response_status(), row.outcome());
+        self.has_entry([row.entry_status(), row.response_status(), sent], row.id, row.is_write)
     }
 
     /// Like [`Self::matches_access`]. Returns `None` for an opaque path.
@@ -218,20 +234,21 @@ impl Filter {
     }
 
     fn matches_entry(&self, request: &Request) -> Option<bool> {
-        let statuses = [request.entry.status, request.response_status()];
+        let statuses = [request.entry.status, request.response_status(), request.sent_status()];
         Some(self.has_entry(statuses, request.entry.message_id, request.is_write()))
     }
 
-    fn has_entry(&self, statuses: [Status; 2], id: [u8; 16], is_write: bool) -> bool {
-        let has_status = self.status.is_none_or(|(low, high)| {
-            statuses.iter().any(|status| (low..=high).contains(&status.0))
-        });
+    fn has_status(&self, statuses: &[Status]) -> bool {
+        self.status.is_none_or(|(low, high)| statuses.iter().any(|it| (low..=high).contains(&it.0)))
+    }
+
+    fn has_entry(&self, statuses: [Status; 3], id: [u8; 16], is_write: bool) -> bool {
         let has_id = self.id.as_ref().is_none_or(|digits| {
             let mut buffer = [0; Simple::LENGTH];
             let id = Uuid::from_bytes(id).simple().encode_lower(&mut buffer);
             id.starts_with(digits) || id.ends_with(digits)
         });
-        has_status && has_id && (!self.writes || is_write)
+        self.has_status(&statuses) && has_id && (!self.writes || is_write)
     }
 
     fn matches_caller(&self, request: &Request) -> Option<bool> {
@@ -248,6 +265,17 @@ impl Filter {
         let is_match = self.text.is_none() || request.has_text || request.has_text_only_in_user();
         let is_searched = request.content == Content::Readable && request.gap.is_none();
         (is_match || is_searched).then_some(is_match)
+    }
+
+    /// Returns whether the text is the ID of the request's user, or its caller's DID, of which a line shows the start.
+    pub(super) fn has_text_of_sender(&self, request: &Request) -> bool {
+        let Some(text) = self.text.as_deref() else { return false };
+        let is_text = |it: &str| it == text || self.ignore_case && it.eq_ignore_ascii_case(text);
+        let key = text.strip_prefix("did:key:").unwrap_or(text);
+        let is_caller = |it: PublicKey| it.multibase().starts_with(key);
+        // Every DID starts alike, and encoding one takes longer than searching a small call.
+        key.starts_with("z6Mk") && key.len() >= KEY_SHOWN && request.caller().is_some_and(is_caller)
+            || text.contains('/') && request.user().is_some_and(|all| all.split(' ').any(is_text))
     }
 
     fn matches_user(&self, request: &Request) -> Option<bool> {
@@ -330,3 +358,6 @@ fn name(typed: &str) -> Result<String, &'static str> {
     let name = Some(text::name(typed)).filter(|name| !name.is_empty());
     name.ok_or("expected a member's name, such as ada")
 }
+
+/// The characters of a caller's key that a line shows.
+const KEY_SHOWN: usize = 12;

@@ -31,9 +31,6 @@ pub enum Hint {
     Postdated(u64),
     /// The filter asks for status 401, but a call without valid credentials is not journalled.
     NotJournalled,
-    /// The filter asks for status 500, and has left out this many writes with an unknown outcome and a
-    /// status of 502 to 504. A gateway sends 500 for these, unless the status is the API's own.
-    UnknownOutcomes(usize),
     /// This many requests were left out because they are below a target of the filter.
     Below(usize),
     /// No request has a target of the filter.
@@ -49,9 +46,6 @@ pub(super) struct Hints<'a> {
     /// The filter for the targets below those of `filter`.
     below: Option<Filter>,
     requests_below: usize,
-    /// If `filter` asks for status 500, the same filter for [`SENT_AS_500`].
-    sent_as_500: Option<Filter>,
-    unknown_outcomes: usize,
     /// The filter for the targets alone, until a request has matched it.
     unseen_targets: Option<Filter>,
     /// The first target that ends with a value of `--target`.
@@ -71,14 +65,10 @@ impl<'a> Hints<'a> {
     pub(super) fn new(filter: &'a Filter) -> Self {
         let below = filter.below();
         let unseen_targets = (!filter.target.is_empty()).then(|| filter.only_targets());
-        let asks_for_500 = filter.status.is_some_and(|(low, high)| (low..=high).contains(&500));
         Self {
             filter,
             below,
             requests_below: 0,
-            sent_as_500: asks_for_500
-                .then(|| Filter { status: Some(SENT_AS_500), ..filter.clone() }),
-            unknown_outcomes: 0,
             unseen_targets,
             longer_target: None,
             names: BTreeSet::new(),
@@ -133,13 +123,6 @@ impl<'a> Hints<'a> {
         if self.below.as_ref().is_some_and(|below| below.matches(request) == Some(true)) {
             self.requests_below += 1;
         }
-        // The client of a cut write has already got the API's status.
-        if self.sent_as_500.as_ref().is_some_and(|it| it.matches(request) == Some(true))
-            && request.outcome() == Some("outcome-unknown")
-            && request.response_status() == request.entry.status
-        {
-            self.unknown_outcomes += 1;
-        }
         if self.longer_target.is_none() {
             let is_longer = |it: &&String| self.filter.target.iter().any(|own| own.is_end_of(it));
             self.longer_target = request.target.as_ref().filter(is_longer).cloned();
@@ -166,9 +149,6 @@ impl<'a> Hints<'a> {
         if asks_for_401 {
             hints.push(Hint::NotJournalled);
         }
-        if self.unknown_outcomes > 0 {
-            hints.push(Hint::UnknownOutcomes(self.unknown_outcomes));
-        }
         // A request outside the period may have the target.
         let has_period = self.filter.since.or(self.filter.until).is_some();
         let is_target_unknown =
@@ -188,5 +168,3 @@ pub(crate) fn user_name(user: &str) -> &str {
 }
 
 const SIMILAR_USERS_MAX: usize = 5;
-/// The node's statuses for a write that a gateway sends as 500, so that clients do not retry it.
-const SENT_AS_500: (u16, u16) = (502, 504);

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use cmtp_base::text;
 use cmtp_codec::http::{ApiName, link_secrets};
+use cmtp_spec::Opcode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::audit::search::filter::{Filter, micros};
@@ -54,7 +55,7 @@ impl Parameters {
         }
     }
 
-    /// Reads all filters except `user`. Without `api`, `path` is a pattern of targets.
+    /// Reads all filters except `user`. Without `api`, or with an opcode, `path` is a pattern of targets.
     pub fn read_filters(
         &mut self,
         api: Option<&ApiName>,
@@ -63,7 +64,9 @@ impl Parameters {
         self.read_period(filter)?;
         let methods = |text: &str| text.split(',').map(text::method).collect();
         filter.method = self.take("method", methods)?.unwrap_or_default();
-        let path = |text: &str| match api {
+        let has_opcode =
+            |text: &str| text.split_once(':').is_some_and(|it| Opcode::from_name(it.0).is_some());
+        let path = |text: &str| match api.filter(|_| !has_opcode(text)) {
             Some(api) => TargetPattern::parse(&format!("{api}/{}", text.trim().trim_matches('/'))),
             None => TargetPattern::parse(text),
         };

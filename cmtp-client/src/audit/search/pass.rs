@@ -48,7 +48,7 @@ pub trait Listing<S: CommitSource> {
     /// The search ends with the same error.
     fn should_continue(&mut self, source: &S) -> Result<bool, S::Error>;
 
-    /// Takes the warning that `source` has ended before the size in its fleet's roster.
+    /// Takes the warning that `source` has ended before the size in its checkpoint, or in its fleet's roster.
     fn warn(&mut self, source: &S, missing: MissingEntries);
 }
 
@@ -62,15 +62,15 @@ pub enum Listed {
     Unsearched,
 }
 
-/// A node's archive that is shorter than its fleet's roster says.
+/// A journal that is shorter than its checkpoint or its fleet's roster says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MissingEntries {
-    /// The node's number.
-    pub node: u32,
-    /// The number of entries in the archive.
+    /// The node's number, in a fleet.
+    pub node: Option<u32>,
+    /// The number of entries in the journal.
     pub found: u64,
-    /// The number of entries in the roster.
+    /// The number of entries in the checkpoint or the roster.
     pub expected: u64,
 }
 
@@ -86,6 +86,8 @@ pub struct Summary {
     pub unsearched: Unsearched,
     /// The first entry of the first request that can't be decrypted.
     pub first_damaged: Option<u64>,
+    /// Whether a journal has [`MissingEntries`].
+    pub lacks_entries: bool,
     /// The credentials of the filter's user.
     pub credentials: UserCredentials,
     /// The requests that the filter may have been meant to find. It is empty unless the search is complete.
@@ -111,14 +113,16 @@ pub fn search<S: CommitSource>(
         found: 0,
         unsearched: Unsearched::default(),
         first_damaged: None,
+        lacks_entries: false,
     };
     let is_complete = pass.run(sources)?;
-    let Pass { hints, credentials, found, unsearched, first_damaged, .. } = pass;
+    let Pass { hints, credentials, found, unsearched, first_damaged, lacks_entries, .. } = pass;
     Ok(Summary {
         is_complete,
         matches: found,
         unsearched,
         first_damaged,
+        lacks_entries,
         credentials: credentials.map(CredentialSearch::finish).unwrap_or_default(),
         hints: if is_complete { hints.finish(found > 0) } else { Vec::new() },
     })
@@ -134,6 +138,7 @@ struct Pass<'a, S: CommitSource> {
     found: usize,
     unsearched: Unsearched,
     first_damaged: Option<u64>,
+    lacks_entries: bool,
 }
 
 /// The state of the search in one node's journal.
@@ -146,6 +151,8 @@ struct NodeScan<'a, S: CommitSource> {
     /// The commits after that one that the source has returned, and then its end or its error.
     ahead: VecDeque<Commit>,
     end: Option<Result<(), S::Error>>,
+    /// The size of the checkpoint before anything was read. A node that starts meanwhile may sign a larger one.
+    first_size: u64,
     scan: Scan<'a>,
     skipper: Option<Skipper<'a>>,
 }
@@ -168,6 +175,7 @@ impl<S: CommitSource> Pass<'_, S> {
             if next.is_none()
                 && let Some(missing) = node.missing_entries()
             {
+                self.lacks_entries = true;
                 self.listing.warn(&node.source, missing);
             }
             node.next = next;
@@ -230,7 +238,17 @@ impl<'a, S: CommitSource> NodeScan<'a, S> {
         let scan = Scan::new(filter, source.journal().has_keys());
         let skipper =
             source.skippable().filter(|_| may_skip).and_then(|it| Skipper::new(filter, it));
-        Self { source, number, next: None, ahead: VecDeque::new(), end: None, scan, skipper }
+        let first_size = source.journal().checkpoint_size();
+        Self {
+            source,
+            number,
+            first_size,
+            next: None,
+            ahead: VecDeque::new(),
+            end: None,
+            scan,
+            skipper,
+        }
     }
 
     fn next_commit(&mut self, hints: &Hints<'_>) -> Result<Option<Commit>, S::Error> {
@@ -277,16 +295,16 @@ impl<'a, S: CommitSource> NodeScan<'a, S> {
         self.next.as_ref().map(|commit| commit.time).or(listed.map(|it| it.since)).unwrap_or(0)
     }
 
-    /// Compares a journal that has ended with the size in its fleet's roster.
+    /// Compares a journal that has ended with its checkpoint, and with its fleet's roster.
     fn missing_entries(&self) -> Option<MissingEntries> {
         let journal = self.source.journal();
-        let listed = journal.archive()?.listed.as_ref()?;
+        let expected = match journal.archive() {
+            Some(archive) => {
+                journal.checkpoint_size().max(archive.listed.as_ref().map_or(0, |it| it.size()))
+            }
+            None => self.first_size,
+        };
         let found = journal.next_index();
-        let expected = listed.size();
-        (found < expected).then_some(MissingEntries {
-            node: listed.certificate.number,
-            found,
-            expected,
-        })
+        (found < expected).then_some(MissingEntries { node: self.number, found, expected })
     }
 }

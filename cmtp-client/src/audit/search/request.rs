@@ -1,7 +1,7 @@
 //! One request of a journal, assembled from its entries. Nothing here is verified.
 
 use cmtp_codec::batch::{self, BatchWrite};
-use cmtp_codec::http::{ApiPath, Attribution, Door, Look};
+use cmtp_codec::http::{ApiPath, Attribution, Door, Look, is_service_error};
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::mesh::{self, FORWARDED_LAYERS, ForwardedTarget, PeerList};
 use cmtp_codec::team::Team;
@@ -45,6 +45,8 @@ pub struct Request {
     first_status: Status,
     /// The cause that the node states, if the request is a write whose stream was cut.
     cut_cause: Option<String>,
+    /// Whether an HTTP service has chosen the status of an error.
+    is_error_of_api: bool,
     attribution: Option<Attribution>,
 }
 
@@ -113,6 +115,7 @@ impl Request {
             entry,
             content: if is_damaged { Content::Damaged } else { content },
             attribution: Attribution::of(&links),
+            is_error_of_api: has_error_of_api(&links),
             links,
             name,
             target,
@@ -141,6 +144,9 @@ impl Request {
             if let Some(serve) = links.iter().find(|link| link.step() == Step::SERVE) {
                 self.first_status = serve.status();
             }
+        }
+        if self.sent_status() != self.response_status() {
+            self.is_error_of_api = has_error_of_api(&record_links(index, record));
         }
         // [MSH-21] The intent of a forwarded write has none of the server's layers, which say what
         // the target resolved to and which service executed it.
@@ -185,6 +191,12 @@ impl Request {
     pub fn response_status(&self) -> Status {
         let has_begun = self.is_cut_write() && self.first_status != Status::NONE;
         if has_begun { self.first_status } else { self.entry.status }
+    }
+
+    /// [HTP-49] Returns the status that an HTTP client got.
+    pub(super) fn sent_status(&self) -> Status {
+        let status = self.response_status();
+        if self.is_error_of_api { status } else { sent_status(status, self.outcome()) }
     }
 
     /// Returns the first layer, unless it is erased or withheld.
@@ -410,6 +422,17 @@ pub(crate) fn outcome(has_ended: bool, flags: EntryFlags) -> Option<&'static str
         (EntryFlags::CUT, "cut"),
     ];
     names.into_iter().find(|(flag, _)| flags.0 & flag.0 != 0).map(|(_, name)| name)
+}
+
+/// [HTP-49] Returns the status that a gateway sends for the node's own `status`. Clients would retry 502 to 504.
+pub(super) fn sent_status(status: Status, outcome: Option<&str>) -> Status {
+    let is_replaced = (502..=504).contains(&status.0) && outcome == Some("outcome-unknown");
+    if is_replaced { Status(500) } else { status }
+}
+
+fn has_error_of_api(links: &[Link]) -> bool {
+    let mut layers = links.iter().filter_map(Link::layer);
+    layers.any(|it| is_service_error(it) && it.literal(binding::SERVICE_ERROR_CODE).is_none())
 }
 
 /// Maximum letters in `http-method`.

@@ -15,6 +15,7 @@ use cmtp_server::erasure::{
     Subject,
 };
 use cmtp_server::{Degree, Erased, read_peers};
+use cmtp_view::Extent;
 use futures::future::LocalBoxFuture;
 
 use crate::amounts::count;
@@ -42,10 +43,11 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget 0199c1d2-7a52-7b31-9d0e-5a4f6f7c2b11 --yes
 ///   cmtpd erase --redact "$(cmtp inspect response.cmtp --json | jq -r .seal.hash)" --yes --json
 ///
-/// The filters of `cmtp audit search` erase the requests that this search lists. --text also matches
-/// within a longer text, so check the preview. If a body can't be fully searched, the command lists
-/// its message, erases the others and exits 1. The same applies to --mentions. The node's own records,
-/// such as logins and earlier erasures, are erased only if --text, --target or --id selects them.
+/// The filters of `cmtp audit search` erase the requests that this search lists. However, --text
+/// selects only whole words, so ann@example.com does not select joann@example.com. If a message has the
+/// text only within a longer word, or can't be fully searched, the command lists it, erases the others and
+/// exits 1. --mentions also lists the messages that it can't search. The node's own records, such as logins
+/// and earlier erasures, are erased only if --text, --target or --id selects them.
 ///
 ///   cmtpd erase --forget --text zoe@example.com --ignore-case --dry-run
 ///   cmtpd erase --forget --text zoe@example.com --ignore-case --reason 'ticket 4711'
@@ -123,11 +125,14 @@ pub(crate) struct Erase {
     name: Option<String>,
     #[command(flatten)]
     filter: Filter,
+    /// Let --text also match within a longer word, which may be another person's.
+    #[arg(long, requires = "text")]
+    within_words: bool,
     /// With --user, erase only the calls to this API. Required if several APIs have a key of that name.
     #[arg(long = "for", value_name = "API", requires = "user")]
     api: Option<ApiName>,
     /// With --of, also erase other messages that contain the DID, the target without its opcode, or
-    /// its HTTP path. They are searched as with --text, but only for whole words.
+    /// its HTTP path. They are searched as with --text.
     #[arg(long, conflicts_with_all = ["message", "text"])]
     mentions: bool,
     /// With --of, --name or filters, print what would be erased and change nothing.
@@ -182,12 +187,14 @@ impl Erase {
     }
 
     fn options(&self) -> Options {
+        let mut filter = self.filter.clone();
+        filter.extent = self.within_words.then_some(Extent::Anywhere);
         Options {
             degree: if self.forget { Degree::Forget } else { Degree::Redact },
             messages: self.message.clone(),
             of: self.of.clone(),
             name: self.name.clone(),
-            filter: self.filter.clone(),
+            filter,
             api: self.api.clone(),
             with_mentions: self.mentions,
             reason: self.reason.clone(),

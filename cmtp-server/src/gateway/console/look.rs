@@ -167,12 +167,15 @@ impl Console {
         if *is_own && filter.user.as_ref().is_some_and(|user| *user != viewer.user.id) {
             return Err(forbidden("`my` has only your own calls; leave out user".to_owned()));
         }
+        let sessions = &current.node.pipeline().iam.sessions;
+        let words =
+            Vec::from_iter(words.iter().map(|word| sessions.with_team(|team| word.in_team(team))));
         Ok(Selection {
             tab,
             filter: filter.clone(),
             caller: caller.map(|did| Sender::Key(did.to_string())),
             trace: *trace,
-            words: words.clone(),
+            words,
             unsearched: *unsearched,
             is_stopped: Arc::default(),
             is_owner: viewer.user.id == ConsoleSettings::OWNER,

@@ -11,7 +11,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::gateway::console::cursor::{CallName, Cursor};
 use crate::gateway::console::selection::Unsearched;
-use crate::gateway::console::words;
+use crate::gateway::console::words::{self, Word};
 
 /// A valid request.
 pub(super) struct Query {
@@ -24,7 +24,7 @@ pub(super) struct Query {
     pub(super) caller: Option<PublicKey>,
     pub(super) trace: Option<[u8; 16]>,
     /// The words of `search`, if it selects calls.
-    pub(super) words: Vec<String>,
+    pub(super) words: Vec<Word>,
     pub(super) unsearched: Unsearched,
     /// Whether a download may lack the calls of some of a fleet's nodes.
     pub(super) allows_partial: bool,
@@ -143,7 +143,7 @@ fn trace_id(text: &str) -> Result<[u8; 16], &'static str> {
     bytes.try_into().or(Err("expected the 32 hexadecimal digits of a trace ID"))
 }
 
-fn search(parameters: &mut Parameters) -> Result<Vec<String>, BadQuery> {
+fn search(parameters: &mut Parameters) -> Result<Vec<Word>, BadQuery> {
     Ok(parameters.take("search", words::split)?.unwrap_or_default())
 }
 
@@ -176,7 +176,9 @@ fn proof_form(parameters: &mut Parameters) -> Result<ProofForm, BadQuery> {
         _ => Err("expected asice, sigstore, stamp or tlog-proof"),
     };
     Ok(match parameters.take("format", format)?.as_deref() {
-        Some(PAGE_FORMAT) => ProofForm::Page(search(parameters)?),
+        Some(PAGE_FORMAT) => {
+            ProofForm::Page(search(parameters)?.into_iter().map(|it| it.text).collect())
+        }
         Some(format) => ProofForm::Link(format!("format={format}")),
         None if parameters.flag("partial")? => ProofForm::Link("partial=keys".to_owned()),
         None => ProofForm::Link(String::new()),

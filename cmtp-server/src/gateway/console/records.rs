@@ -9,9 +9,10 @@ use cmtp_client::audit::search::{Content, Filter, Scan};
 use cmtp_client::audit::summary::CallRow;
 use cmtp_client::audit::summary::bloom::SEARCHED_ENTRIES_MAX;
 use cmtp_codec::journal::{Commit, Record};
-use cmtp_view::{SearchBudget, TextSearch};
+use cmtp_view::{Extent, SearchBudget, TextSearch};
 
 use crate::gateway::console::source::{ReadError, Source};
+use crate::gateway::console::words::Word;
 
 /// The records of one call, and the work that all searches through them may take together.
 pub(super) struct Records<'a> {
@@ -35,9 +36,16 @@ pub(super) enum Verdict {
 pub(super) struct ReadCache {
     /// The commits that were read last, with their nodes. Many calls share one.
     commits: VecDeque<(Option<u32>, Arc<Commit>)>,
-    /// The compiled search for each text, and whether it ignores case.
-    texts: Vec<(String, bool, Option<TextSearch>)>,
+    /// The compiled search for each text.
+    texts: Vec<CompiledText>,
     is_ascending: bool,
+}
+
+struct CompiledText {
+    text: String,
+    ignores_case: bool,
+    extent: Option<Extent>,
+    search: Option<TextSearch>,
 }
 
 impl<'a> Records<'a> {
@@ -57,19 +65,25 @@ impl<'a> Records<'a> {
     }
 
     /// Searches the content and the names of the headers for `word`, in upper and lower case.
-    pub(super) fn find(&mut self, word: &str) -> Result<Verdict, ReadError> {
+    pub(super) fn find(&mut self, word: &Word) -> Result<Verdict, ReadError> {
+        if let Some(status) = word.status.as_ref().filter(|it| it.matches_row_entry(self.row))
+            && self.apply(status)? == Verdict::Match
+        {
+            return Ok(Verdict::Match);
+        }
         let mut filter = Filter::default();
-        filter.text = Some(word.to_owned());
+        filter.text = Some(word.text.clone());
+        filter.extent = Some(word.extent);
         filter.ignore_case = true;
         self.search(&filter, Scan::new(&filter, true).with_header_names())
     }
 
     fn search(&mut self, filter: &Filter, scan: Scan<'_>) -> Result<Verdict, ReadError> {
         let entries = &self.row.progress.entries;
-        let entries_max = searched_entries(filter.text.is_some());
-        let mut scan = scan.within(self.budget.clone());
+        let entries_max = searched_entries(filter.text.is_some() || filter.status.is_some());
+        let mut scan = scan.without_sender().within(self.budget.clone());
         if let Some(text) = &filter.text {
-            scan = scan.reusing(self.cache.compiled(text, filter.ignore_case));
+            scan = scan.reusing(self.cache.compiled(text, filter));
         }
         let mut ended = None;
         let mut left = Some(SEARCHED_MAX);
@@ -140,13 +154,21 @@ impl ReadCache {
         self.commits.iter().find_map(|it| it.1.pieces.get(offset(it)?)).ok_or_else(not_found)
     }
 
-    fn compiled(&mut self, text: &str, ignores_case: bool) -> &mut Option<TextSearch> {
-        let position = self.texts.iter().position(|it| it.0 == text && it.1 == ignores_case);
-        let position = position.unwrap_or_else(|| {
-            self.texts.push((text.to_owned(), ignores_case, None));
+    fn compiled(&mut self, text: &str, filter: &Filter) -> &mut Option<TextSearch> {
+        let &Filter { ignore_case: ignores_case, extent, .. } = filter;
+        let is_same = |it: &CompiledText| {
+            it.text == text && it.ignores_case == ignores_case && it.extent == extent
+        };
+        let position = self.texts.iter().position(is_same).unwrap_or_else(|| {
+            self.texts.push(CompiledText {
+                text: text.to_owned(),
+                ignores_case,
+                extent,
+                search: None,
+            });
             self.texts.len() - 1
         });
-        &mut self.texts[position].2
+        &mut self.texts[position].search
     }
 }
 
@@ -154,9 +176,9 @@ fn not_found() -> ReadError {
     ReadError::Own(io::ErrorKind::NotFound.into())
 }
 
-/// Returns how many of a call's entries a search reads at most. Only text can be in a later one.
-pub(super) const fn searched_entries(is_for_text: bool) -> usize {
-    if is_for_text { SEARCHED_ENTRIES_MAX } else { 1 }
+/// Returns how many of a call's entries a search reads at most. Only text and the status can be in a later one.
+pub(super) const fn searched_entries(needs_later: bool) -> usize {
+    if needs_later { SEARCHED_ENTRIES_MAX } else { 1 }
 }
 
 /// The stored bytes of a call that are searched, which takes about a second.

@@ -53,7 +53,8 @@ pub(super) fn csv_notes(
     look: &Look,
 ) -> String {
     let notes = [
-        (erased > 0).then(|| format!("erased or expired calls that may match: {erased}")),
+        // Their number would be that of all customers' calls.
+        (erased > 0).then(|| "erased and expired calls are never listed".to_owned()),
         (damaged > 0).then(|| format!("damaged calls that may match: {damaged}")),
         look.expired_before.map(|it| format!("calls before {} may have expired", value::time(it))),
     ];

@@ -12,7 +12,7 @@ use crate::gateway::console::cursor::CallName;
 use crate::gateway::console::records::{ReadCache, Records, Verdict, searched_entries};
 use crate::gateway::console::source::{ReadError, Source};
 use crate::gateway::console::tab::Tab;
-use crate::gateway::console::words;
+use crate::gateway::console::words::Word;
 
 /// The calls that a look is for.
 pub(super) struct Selection {
@@ -22,7 +22,7 @@ pub(super) struct Selection {
     pub(super) caller: Option<Sender>,
     pub(super) trace: Option<[u8; 16]>,
     /// The words that must all match.
-    pub(super) words: Vec<String>,
+    pub(super) words: Vec<Word>,
     pub(super) unsearched: Unsearched,
     pub(super) is_owner: bool,
     /// Set below `my`.
@@ -116,7 +116,7 @@ impl Selection {
             query.require(&[], &[Fact::Sender(did)]);
         }
         query.require(&[], self.trace.as_ref().map(Fact::Trace).as_slice());
-        self.words.iter().for_each(|word| words::require(word, &mut query));
+        self.words.iter().for_each(|word| word.require(&mut query));
         query
     }
 
@@ -140,7 +140,9 @@ impl Selection {
     /// Adds `more` to `progress`, but keeps only the entries that a search would read. A stream has no bound.
     pub(super) fn add(&self, progress: &mut Progress, more: Progress) {
         progress.add(more);
-        let kept = searched_entries(self.filter.text.is_some() || !self.words.is_empty()) + 1;
+        let Filter { text, status, .. } = &self.filter;
+        let kept =
+            searched_entries(text.is_some() || status.is_some() || !self.words.is_empty()) + 1;
         if progress.entries.len() > kept {
             progress.entries.select_nth_unstable(kept);
             progress.entries.truncate(kept);
@@ -173,23 +175,22 @@ impl Selection {
             start.path = start.full_path();
             start.target = None;
         }
-        let is_only_word = self.words.len() == 1;
-        let words = Vec::from_iter(
-            self.words.iter().filter(|it| !words::is_in_row(it, &row, is_only_word)),
-        );
+        let words = Vec::from_iter(self.words.iter().filter(|it| !it.is_in_row(&row)));
+        let has_rest = rest.needs_keys().is_some() || rest.status.is_some();
         // `needs_keys` names the text last. If the row has passed all else, the call lacks a text.
         let gap = gap.filter(|_| rest.needs_keys().map_or(!words.is_empty(), |it| it == "--text"));
-        let needs_records = gap.is_none() && (rest.needs_keys().is_some() || !words.is_empty());
+        let gap = gap.filter(|_| rest.status.is_none());
+        let needs_records = gap.is_none() && (has_rest || !words.is_empty());
         let mut verdict = gap.map_or(Verdict::Match, Verdict::Unsearched);
         if needs_records {
             row.progress.entries.sort_unstable();
             let mut records = Records::new(&row, source, cache, &self.is_stopped);
-            if rest.needs_keys().is_some() {
+            if has_rest {
                 verdict = records.apply(&rest)?;
             }
             for word in words {
-                verdict =
-                    verdict.and(|| Ok(self.unless_download(records.find(word)?, word, &row)))?;
+                verdict = verdict
+                    .and(|| Ok(self.unless_download(records.find(word)?, &word.text, &row)))?;
             }
         }
         let list = |unsearched| found.calls.push(Listed { row, node: source.node, unsearched });

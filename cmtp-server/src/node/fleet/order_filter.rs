@@ -1,6 +1,7 @@
 //! [FLT-11] The filters of an erasure order.
 
 use cmtp_client::audit::search::{Filter, TargetPattern};
+use cmtp_view::Extent;
 use serde::{Deserialize, Serialize};
 
 /// The stored form of a [`Filter`]. A reader that skipped a member would erase too much.
@@ -20,6 +21,9 @@ pub(crate) struct OrderFilter {
     id: Option<String>,
     text: Option<String>,
     ignore_case: bool,
+    /// An order without it matches within words.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    whole_words: bool,
 }
 
 impl OrderFilter {
@@ -39,6 +43,7 @@ impl OrderFilter {
             id: filter.id.clone(),
             text: filter.text.clone(),
             ignore_case: filter.ignore_case,
+            whole_words: filter.extent == Some(Extent::DelimitedWord),
         };
         (stored.read().as_ref() == Some(filter)).then_some(stored)
     }
@@ -60,6 +65,8 @@ impl OrderFilter {
         filter.id.clone_from(&self.id);
         filter.text.clone_from(&self.text);
         filter.ignore_case = self.ignore_case;
+        let extent = if self.whole_words { Extent::DelimitedWord } else { Extent::Anywhere };
+        filter.extent = self.text.as_ref().map(|_| extent);
         Some(filter)
     }
 }

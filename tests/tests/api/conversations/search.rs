@@ -91,16 +91,8 @@ fn a_failed_call_has_the_signed_status_and_its_outcome() {
         let proof = duplex.proof(&listener, &head);
         assert_eq!(proof.last().unwrap().status.0, statuses[0], "{line}");
     }
-    for (filters, is_noted) in [
-        (&["--status", "500"][..], true),
-        (&["--status", "500-504"], false),
-        (&["--status", "500", "--target", "shop/cut"], false),
-        (&["--status", "404"], false),
-    ] {
-        let notes = audit(&duplex, "search", filters).err();
-        let note = if is_noted { "left out 1 write with an unknown outcome" } else { "left out" };
-        assert_eq!(notes.contains(note), is_noted, "{filters:?}: {notes}");
-    }
+    // [HTP-49]
+    assert_eq!(parsed(&audit(&duplex, "search", &["--status", "500", "--json"]))["path"], "/lost");
 }
 
 #[test]
@@ -211,6 +203,28 @@ fn a_call_that_was_not_searched_is_never_a_miss() {
 }
 
 #[test]
+fn erasure_by_text_keeps_and_names_the_calls_that_have_only_a_longer_word() {
+    // [ERA-10]
+    let duplex = Duplex::new("");
+    let listener = duplex.listener();
+    for (path, headers, body) in [
+        ("/ann", "", r#""Ann <ann\u0040example.com>""#),
+        ("/joann", "", "joann@example.com"),
+        ("/jo", "x-to: jo+ann@example.com\r\n", ""),
+        ("/au", "", "ann%40example.com.au"),
+        ("/bob", "", "bob@example.com"),
+    ] {
+        call(&duplex, &listener, &format!("GET {path}"), headers, body);
+    }
+    let by_text = ["--text", "ann@example.com", "--yes"];
+    let error = erase(&duplex, &by_text).exited(1).err();
+    assert_has(&error, &["3 messages", "0xS:shop:joann: the text is only within a longer word"]);
+    assert_eq!(paths(&duplex), ["/joann", "/jo", "/au", "/bob"]);
+    erase(&duplex, &[&by_text[..], &["--within-words"]].concat()).succeeded();
+    assert_eq!(paths(&duplex), ["/bob"]);
+}
+
+#[test]
 fn erasure_selects_what_a_search_lists_and_records_its_reason() {
     // [ERA-4] [ERA-7]
     let mut duplex = Duplex::new("");
@@ -278,7 +292,11 @@ fn erasure_selects_what_a_search_lists_and_records_its_reason() {
     assert_has(&recent(&["--target", "0xI:**"]), &["0xI:erase"]);
     // A reason may turn out to be personal too.
     assert_eq!(
-        erase(&duplex, &["--text", "ticket 471", "--yes"]).succeeded().out().lines().count(),
+        erase(&duplex, &["--text", "ticket 471", "--within-words", "--yes"])
+            .succeeded()
+            .out()
+            .lines()
+            .count(),
         3
     );
     duplex.audit();

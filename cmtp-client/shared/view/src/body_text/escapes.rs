@@ -5,18 +5,51 @@ use std::borrow::Cow;
 use memchr::memchr;
 use percent_encoding::percent_decode;
 
+/// The further meaning of a `+`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Plus {
+    Space,
+    /// A space, except in an address such as `jo+ann@example.com`. A form would have escaped its `@`.
+    SpaceOutsideAddress,
+}
+
 /// Returns whether `matches` accepts the bytes as they are, or after any step of unescaping.
 ///
 /// The steps repeat, because a JSON string may contain a URL or more JSON, and a form may too.
-pub(crate) fn any_reading(bytes: &[u8], matches: &mut impl FnMut(&[u8]) -> bool) -> bool {
+pub(crate) fn any_reading(
+    bytes: &[u8],
+    plus: Plus,
+    matches: &mut impl FnMut(&[u8]) -> bool,
+) -> bool {
     if any_unescaped(bytes, matches) {
         return true;
     }
     // A `+` is a space in a form or a query, and any text may have a URL.
-    memchr(b'+', bytes).is_some() && {
-        let spaced: Vec<_> = bytes.iter().map(|&it| if it == b'+' { b' ' } else { it }).collect();
-        any_unescaped(&spaced, matches)
+    memchr(b'+', bytes).is_some() && any_unescaped(&spaced(bytes, plus), matches)
+}
+
+/// Returns the bytes after all steps of unescaping.
+pub(crate) fn unescaped(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let mut text = Cow::Borrowed(bytes);
+    for step in [[without_json_escapes, without_percents]; DEPTH].as_flattened() {
+        if let Some(next) = step(&text) {
+            text = Cow::Owned(next);
+        }
     }
+    text
+}
+
+fn spaced(bytes: &[u8], plus: Plus) -> Vec<u8> {
+    let mut spaced = bytes.to_vec();
+    let mut is_in_address = false;
+    for byte in spaced.iter_mut().rev() {
+        match *byte {
+            b'@' => is_in_address = plus == Plus::SpaceOutsideAddress,
+            b'+' if !is_in_address => *byte = b' ',
+            other => is_in_address &= other.is_ascii_alphanumeric() || b"-._".contains(&other),
+        }
+    }
+    spaced
 }
 
 fn any_unescaped(bytes: &[u8], matches: &mut impl FnMut(&[u8]) -> bool) -> bool {

@@ -2,6 +2,7 @@
 
 mod budget;
 mod content;
+mod extent;
 mod fields;
 mod gap;
 mod part;
@@ -20,10 +21,11 @@ use crate::conversation::frames::{Event, FrameParser, RESERVED_BIT};
 use crate::conversation::message::MessageKind;
 pub use crate::conversation::search::budget::SearchBudget;
 pub(crate) use crate::conversation::search::content::file_coding;
+pub use crate::conversation::search::extent::Extent;
 pub use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::part::Part;
 pub(crate) use crate::conversation::search::pattern::folded;
-use crate::conversation::search::pattern::{Pattern, Window};
+use crate::conversation::search::pattern::{Hit, Pattern};
 pub use crate::conversation::search::terms::Terms;
 
 /// A search through the bodies of one message, in bounded memory.
@@ -50,8 +52,8 @@ struct Direction {
     message_coding: Option<String>,
     data: Part,
     control: Part,
-    /// After an invalid frame, the end of the unparsed bytes.
-    raw: Option<Window>,
+    /// After an invalid frame, the unparsed bytes.
+    raw: Option<Part>,
 }
 
 impl TextSearch {
@@ -80,11 +82,10 @@ impl TextSearch {
         search
     }
 
-    /// Ignores text that is part of a longer word. A word consists of the bytes for which `continues`
-    /// is true.
+    /// Finds the text only in such a place.
     #[must_use]
-    pub fn whole_word(mut self, continues: fn(u8) -> bool) -> Self {
-        self.pattern.continues = Some(continues);
+    pub const fn extent(mut self, extent: Extent) -> Self {
+        self.pattern.extent = extent;
         self
     }
 
@@ -121,13 +122,20 @@ impl TextSearch {
     /// Like [`Self::is_in_fields`], for the fields with a call's content, such as its path, query and
     /// headers. It skips those with which the node names the user and routes the call.
     pub fn is_in_content_fields(&self, link: &Link) -> bool {
-        let Some(layer) = link.layer() else { return false };
-        layer.fields().any(|field| {
+        self.find_in_content_fields(link) == Hit::Match
+    }
+
+    fn find_in_content_fields(&self, link: &Link) -> Hit {
+        let Some(layer) = link.layer() else { return Hit::Absent };
+        let hits = layer.fields().filter_map(|field| {
             // Parsing a target takes longer than searching it.
-            let may_match =
-                field.name.index() != Some(FieldIndex::TARGET) || self.is_in(&field.value);
-            may_match && fields::content(layer, field).is_some_and(|it| self.is_in(it))
-        })
+            let is_target = field.name.index() == Some(FieldIndex::TARGET);
+            if is_target && self.find(&field.value) == Hit::Absent {
+                return None;
+            }
+            fields::content(layer, field).map(|it| self.find(it))
+        });
+        hits.max().unwrap_or(Hit::Absent)
     }
 
     /// Returns whether a field that names the user has the text.
@@ -141,13 +149,27 @@ impl TextSearch {
     }
 
     fn is_in(&self, value: &[u8]) -> bool {
-        any_reading(value, &mut |bytes| self.pattern.is_in(bytes))
+        self.find(value) == Hit::Match
+    }
+
+    fn find(&self, value: &[u8]) -> Hit {
+        let mut hit = Hit::Absent;
+        any_reading(value, self.pattern.plus(), &mut |bytes| {
+            hit = hit.max(self.pattern.find(bytes));
+            hit == Hit::Match
+        });
+        hit
     }
 
     /// Searches the body of the next layer. Returns whether that completes a match.
     ///
     /// Text that is encoded or escaped may only be found later, at the latest by [`Self::end`].
     pub fn push(&mut self, link: &Link) -> bool {
+        if self.pattern.extent == Extent::DelimitedWord
+            && matches!(self.find_in_content_fields(link), Hit::InWord | Hit::Unclear)
+        {
+            SearchGap::InWord.note(&mut self.gap);
+        }
         let Self { pattern, decoder, directions, is_for_node, gap } = self;
         let data = link.layer().and_then(Layer::data);
         let body_flags = LayerFlags::BODY.0 | LayerFlags::BODY_UNREAD.0;
@@ -177,7 +199,7 @@ impl TextSearch {
                 is_found |= directions[side as usize].read(event, pattern, gap);
             });
             let raw = directions[side as usize].raw.as_mut();
-            is_found |= raw.zip(data).is_some_and(|(raw, data)| raw.push(data, pattern));
+            is_found |= raw.zip(data).is_some_and(|(raw, data)| raw.push(data, pattern, gap));
         } else if let Some((layer, data)) = link.layer().zip(data) {
             // Such a layer has its whole body.
             let mut whole = Direction::of(layer, *is_for_node || layer.step != Step::ORIGIN);
@@ -212,14 +234,18 @@ impl TextSearch {
 
     /// Returns the number of bytes that wait to be decoded.
     pub fn buffered(&self) -> usize {
-        self.directions.iter().map(|it| it.data.buffered() + it.control.buffered()).sum()
+        let parts = self
+            .directions
+            .iter()
+            .flat_map(|it| [&it.data, &it.control].into_iter().chain(&it.raw));
+        parts.map(Part::buffered).sum()
     }
 
     /// Searches and frees the buffered bytes. Returns whether that completes a match.
     ///
     /// The rest of the current bodies is searched without decoding, which is a gap.
     pub fn release(&mut self) -> bool {
-        let parts = self.directions.iter_mut().flat_map(|it| [&mut it.data, &mut it.control]);
+        let parts = self.directions.iter_mut().flat_map(Direction::parts);
         let mut is_found = false;
         for part in parts.filter(|part| part.buffered() > 0) {
             SearchGap::Crowded.note(&mut self.gap);
@@ -263,7 +289,7 @@ impl Direction {
                 if fault == RESERVED_BIT {
                     SearchGap::CompressedMessage.note(gap);
                 }
-                raw.get_or_insert_default();
+                raw.get_or_insert_with(|| Part::new(LayerFormat::default(), true));
                 false
             }
             Event::Content(kind, bytes) if kind.is_control() => control.push(bytes, pattern, gap),
@@ -275,7 +301,14 @@ impl Direction {
     }
 
     fn end(&mut self, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        let is_in_raw = self.raw.as_mut().is_some_and(Window::end);
-        is_in_raw | self.data.end(pattern, gap) | self.control.end(pattern, gap)
+        let mut is_found = false;
+        for part in self.parts() {
+            is_found |= part.end(pattern, gap);
+        }
+        is_found
+    }
+
+    fn parts(&mut self) -> impl Iterator<Item = &mut Part> {
+        [&mut self.data, &mut self.control].into_iter().chain(&mut self.raw)
     }
 }

@@ -123,7 +123,7 @@ fn search_finds_text_in_and_after_a_frame_with_any_first_byte() {
         let mut links = websocket();
         links.extend([frame(first, b"ada"), frame(0x81, b"bob")].map(|it| part(Step::INPUT, &it)));
         for text in [b"ada", b"bob"] {
-            let mut search = TextSearch::new(text).whole_word(|it| it.is_ascii_alphabetic());
+            let mut search = TextSearch::new(text).extent(Extent::Word);
             assert!(links.iter().any(|link| search.push(link)) || search.finish(), "{first:#x}");
         }
     }
@@ -197,7 +197,6 @@ fn a_long_conversation_has_bounded_output() {
 
 #[test]
 fn search_finds_text_across_pieces_and_fragments_only_within_one_message() {
-    let is_letter: fn(u8) -> bool = |byte| byte.is_ascii_alphabetic();
     let fragments = [frame(0x01, b"to a"), frame(0x89, b"x"), frame(0x80, b"da")].concat();
     let messages = [frame(0x81, b"a"), frame(0x81, b"da")].concat();
     let interrupted = [frame(0x01, b"a"), frame(0x83, b"x"), frame(0xc0, b"da")].concat();
@@ -221,7 +220,7 @@ fn search_finds_text_across_pieces_and_fragments_only_within_one_message() {
                 links.iter().any(|link| search.push(link)) || search.finish()
             };
             let search = TextSearch::new(b"ada");
-            let found = (finds(search.clone()), finds(search.whole_word(is_letter)));
+            let found = (finds(search.clone()), finds(search.extent(Extent::Word)));
             assert_eq!(found, (has_text, has_word), "{bytes:?} in pieces of {size}");
         }
     }

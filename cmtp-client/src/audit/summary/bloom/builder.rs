@@ -18,7 +18,7 @@ use crate::audit::summary::bloom::{
     BloomHeader, ErasedCalls, Fact, GROUPS, Groups, ROWS, SEARCHED_ENTRIES_MAX, Slot,
 };
 use crate::audit::summary::call::is_listed;
-use crate::audit::summary::{CallRow, Rows, Sender};
+use crate::audit::summary::{CallRow, Rows, Sender, Start};
 
 /// One pass over the records of a range, and over later ones until its calls have ended.
 ///
@@ -168,6 +168,11 @@ impl BloomBuilder {
         // An API may name the user in a later range.
         for user in request.user().iter().flat_map(|all| all.split(' ')) {
             self.add_terms(begin, Fact::Sender(user).terms());
+        }
+        // A text may name the sender too.
+        for name in request.user().into_iter().chain(request.caller().map(|it| it.to_string())) {
+            self.add_terms(begin, Terms::of(name.as_bytes()));
+            self.add_terms(begin, Terms::of(Start::plain(&name).as_bytes()));
         }
         for element in compared_targets(&request).iter().flat_map(|it| it.split(':').skip(1)) {
             self.add_terms(begin, Fact::Element(element).terms());

@@ -10,6 +10,7 @@ use cmtp_client::text;
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::ApiName;
 use cmtp_server::fleet::{ErasurePlan, FleetKey, PlannedMessage};
+use cmtp_view::Extent;
 use serde_json::json;
 
 use crate::amounts::count;
@@ -32,8 +33,8 @@ use crate::terminal::{confirm, note};
 /// still has that key.
 ///
 /// The command does not wait for the nodes, and `cmtpd fleet status` exits 1 until the erasure is done. If a
-/// message can't be fully searched, the command lists it, requests the erasure of the other messages
-/// and exits 1.
+/// message can't be fully searched, or has --text only within a longer word, the command lists it, requests
+/// the erasure of the other messages and exits 1.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,
@@ -46,6 +47,9 @@ pub(super) struct Erase {
     of: Option<TargetPattern>,
     #[command(flatten)]
     filter: Filter,
+    /// Let --text also match within a longer word, which may be another person's.
+    #[arg(long, requires = "text")]
+    within_words: bool,
     /// With --user, erase only the calls to this API. Required if several APIs have a key or a user of this name.
     #[arg(long = "for", value_name = "API", requires = "user")]
     api: Option<ApiName>,
@@ -67,6 +71,7 @@ pub(super) struct Erase {
 impl Erase {
     pub(super) fn run(mut self) -> anyhow::Result<()> {
         self.filter.check()?;
+        self.filter.extent = self.within_words.then_some(Extent::Anywhere);
         if let Some(target) = self.of {
             self.filter.target.push(target);
             let below = self.filter.below().unwrap_or_default();
@@ -101,7 +106,7 @@ impl Erase {
 fn ensure_searched(plan: &ErasurePlan) -> anyhow::Result<()> {
     ensure!(
         plan.unsearched.is_empty(),
-        "{} could not be fully searched; check the listed entries with `cmtp audit show`, and erase \
+        "{} could not be fully searched, or matched only in part; check the listed entries with `cmtp audit show`, and erase \
          them with --id if they match",
         count(plan.unsearched.len(), "message", "messages")
     );

@@ -139,12 +139,12 @@ function fullUser(typed) {
 
 /** Reads a path as a page or an API's manual shows it. @param {string} typed */
 function readPath(typed) {
-  if (!typed || currentView().api === OTHER) return typed;
+  if (!typed || currentView().api === OTHER || /^0x[A-Z]+:/.test(typed)) return typed;
   const segments = typed.replace(/^[A-Z]+\s+/, "").replace(/^https?:\/\/[^/]*\/?/i, "/").split("/");
   if (segments.length > 1 && tab?.names.includes(segments[0])) segments[0] = "";
   const path = segments.map(it => (/^\{.*\}$/.test(it) ? "*" : it));
   if (typed.includes("?")) throw Error("Path takes no query. Remove it, or paste the path with its query into the search box");
-  if (path.some(it => it.includes("*") && !/^\*\*?$/.test(it))) throw Error("In Path, * matches one whole segment, as in /v1/orders/*/refunds. For a part of a segment, use the search box");
+  if (path.some(it => it.includes("*") && !/^\*\*?$/.test(it))) throw Error("In Path, * matches one whole segment, as in /v1/orders/*/refunds. For a part of a segment, use * in the search box");
   return (path[0] ? ["", ...path] : path).join("/");
 }
 

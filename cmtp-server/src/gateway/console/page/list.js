@@ -85,6 +85,7 @@ export class List {
     this.signal.throwIfAborted();
     if (page.live !== undefined && !this.api.removed && (timeOf(this.filters.until) ?? Infinity) > Date.now()) this.follow(page.live);
     notes.unsearched += pages.unsearched - counted;
+    notes.isPartial = !pages.isDone;
     notes.erased = pages.count("erased");
     notes.damaged = pages.count("damaged");
     notes.expiredBefore = page.expired_before ?? "";
@@ -197,7 +198,7 @@ export class List {
     if (this.calls.size > 0 && isLooks(this.api.name)) return showEnd(`${count(this.calls.size, "request")}. ${filters.text ? "Lists without these words may have shown the same calls." : "There are no older ones."}`);
     if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(filters) ? " that match" : ""}${notes.hasGaps ? ", among those that could be searched" : ""}.`);
     if (hasFilters(filters) || currentTrace() || notes.missing.size > 0) {
-      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.id && "The call may be in another tab, or outside the other filters. A new call can take some seconds to appear.";
+      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.text ? WHOLE_WORDS : filters.id && "The call may be in another tab, or outside the other filters. A new call can take some seconds to appear.";
       return showEnd(make("b", {}, notes.hasGaps ? "No match in the calls that could be searched" : "No call matches"), ...(hint ? [hint] : []));
     }
     if (this.api.removed) return showEnd(make("b", {}, "No calls"));
@@ -250,6 +251,7 @@ function showLive(text) {
   Object.assign(one("#live"), { textContent: text, className: text === "Live" ? "good" : "open" });
 }
 
+const WHOLE_WORDS = "The search matches whole words. For a part, add *, as in ORD-30* or *3001.";
 const PAGE = 50;
 /** Live updates add no rows beyond this. */
 const ROWS_MAX = 1000;

@@ -22,6 +22,8 @@ export class Notes {
   omitted = 0;
   /** Whether a call has a masked query. */
   isMasked = false;
+  /** Whether older calls have not been searched yet, so that the numbers may grow. */
+  isPartial = false;
   /** The numbers that are shown. */
   shown = "";
 
@@ -32,6 +34,7 @@ export class Notes {
    */
   constructor(apis, filters, signal) {
     this.hasErrors = /^[45]/.test(filters.status);
+    this.hasText = Boolean(filters.text);
     const details = /** @type {HTMLDetailsElement} */ (one("#unsearched"));
     details.open = false;
     details.ontoggle = () => {
@@ -49,22 +52,23 @@ export class Notes {
   }
 
   show() {
-    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.isMasked, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
+    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.isPartial, this.isMasked, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
     if (state === this.shown) return;
     this.shown = state;
     const note = (/** @type {string} */ tone, /** @type {(Node | string)[]} */ ...content) => make("p", { className: `note ${tone}` }, ...content);
+    const number = (/** @type {number} */ amount, /** @type {string} */ noun) => `${this.isPartial ? "At least " : ""}${count(amount, noun)}`;
+    const clauses = [[this.erased > 0, ERASED], [this.hasText && this.isPartial, PARTIAL], [this.hasErrors, UNRECORDED], [this.isMasked, MASKED]].flatMap(([applies, clause]) => (applies ? [String(clause)] : []));
     one("#notes").replaceChildren(
       ...(this.omitted > 0 ? [note("open", `${count(this.omitted, "new call")} not shown. `, link("Refresh", () => location.reload()))] : []),
       ...[...this.missing.values()].map(node => note("open", `Calls to the node ${node.name} may be missing here, in the chart and in downloads, because ${ABSENCES.get(node.reason)}.`)),
-      ...(this.damaged > 0 ? [note("open", `${count(this.damaged, "damaged call")} of any API may match too. Tell the node's operator.`)] : []),
-      ...(this.erased > 0 ? [note("plain", `${count(this.erased, "erased or expired call")} of any API may have matched too.`)] : []),
+      ...(this.damaged > 0 ? [note("open", `${number(this.damaged, "damaged call")} of any API may match too. Tell the node's operator.`)] : []),
       ...(this.expiredBefore ? [note("plain", `Calls before ${moment(this.expiredBefore)} may have expired.`)] : []),
-      ...[...this.clauses, ...(this.hasErrors ? [UNRECORDED] : []), ...(this.isMasked ? [MASKED] : [])].map(clause => note("plain", sentence(clause))),
+      ...[...this.clauses, ...clauses].map(clause => note("plain", sentence(clause))),
     );
     one("#unsearched").hidden = this.unsearched === 0;
     one("#unsearched summary").textContent = isLooks(currentView().api)
-      ? `${count(this.unsearched, "download")} may have included these calls too`
-      : `${count(this.unsearched, "call")} could not be fully searched, and may match too. Downloads omit such calls`;
+      ? `${number(this.unsearched, "download")} may have included these calls too`
+      : `${number(this.unsearched, "call")} could not be fully searched, and may match too. Downloads omit such calls`;
   }
 }
 
@@ -100,6 +104,9 @@ async function listUnsearched(pages, filters, signal) {
 
 export const MASKED = "passwords and tokens are masked here, but a proof, a saved body and a search still have them";
 export const UNRECORDED = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
+// The API and the user of such a call are unknown, so a number would count other customers' calls.
+const ERASED = "erased and expired calls are never listed";
+const PARTIAL = "older calls have not been searched yet. A download covers them too, and its last rows count the calls that it omits";
 const ABSENCES = new Map([
   ["lost", "it was lost"],
   ["revoked", "it was revoked"],

@@ -82,7 +82,7 @@ fn an_erasure_makes_a_summary_unreadable_even_if_the_node_is_not_running() {
     assert_eq!(page["erased"], 1);
     assert_eq!(console.get(&proof_of(&erased)).status(), 410);
     let list = console.get("/shop/calls?format=csv").text();
-    assert!(list.ends_with("\"erased or expired calls that may match: 1\"\r\n"), "{list}");
+    assert!(list.ends_with("\"erased and expired calls are never listed\"\r\n"), "{list}");
     let rebuilt = decrypted(console.scene.node.data(), fs::read(&path).unwrap()).unwrap();
     assert!(rebuilt.contains("/kept") && !rebuilt.contains("zoemiller"));
 }
@@ -226,5 +226,5 @@ fn a_stalled_download_has_no_call_that_was_erased_meanwhile() {
         list.starts_with("2 ") && !list.contains("zoe") && list.contains("/patients/open"),
         "{list}"
     );
-    assert!(list.contains("erased or expired calls that may match: 1"), "{list}");
+    assert!(list.contains("erased and expired calls are never listed"), "{list}");
 }

@@ -21,7 +21,7 @@ use super::lists::make_calls;
 use super::{Console, SMALL_SEGMENTS, column};
 
 /// Waits until each segment has a filter that its keys decrypt, and returns those files.
-fn filters(console: &Console) -> Vec<PathBuf> {
+pub(super) fn filters(console: &Console) -> Vec<PathBuf> {
     until("all segments have filters", || {
         let mut summaries = console.summaries();
         summaries.sort();
@@ -120,7 +120,7 @@ fn result(console: &Console, token: &str, path: &str) -> Value {
     json!({ "calls": calls, "unsearched": unsearched, "erased": erased, "damaged": damaged })
 }
 
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
@@ -180,6 +180,7 @@ fn random_searches_have_the_same_results_with_and_without_filters() {
         let words = [
             part,
             &part.to_uppercase(),
+            &format!("*{part}*"),
             "never-sent",
             &id,
             &id[24..],

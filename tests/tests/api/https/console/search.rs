@@ -2,9 +2,13 @@
 
 use std::io::{Read, Write};
 
-use super::super::with;
+use cmtp_tests::OutputExt;
+
+use super::super::super::upstream::DROP;
+use super::super::{add_key, with};
 use super::downloads::{open_websocket, unzip};
-use super::{Console, column, request};
+use super::filters::{encoded, filters};
+use super::{Console, SMALL_SEGMENTS, column, request};
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
@@ -23,8 +27,7 @@ fn text_that_a_page_shows_finds_its_call() {
     let other = with(&console.customer("bob"), "PUT /v1/carts").body("Zoë Smith");
     console.call_with(other, 200, &JSON, br#"{"state":"paid"}"#);
     let found = |text: &str| {
-        let encoded = String::from_iter(text.bytes().map(|byte| format!("%{byte:02X}")));
-        let calls = console.calls(&format!("/shop/calls?search={encoded}"));
+        let calls = console.calls(&format!("/shop/calls?search={}", encoded(text)));
         column(&calls, "method").join(" ")
     };
     for text in [
@@ -58,12 +61,100 @@ fn text_that_a_page_shows_finds_its_call() {
     assert!(console.calls("/shop/calls?text=Zo%C3%AB+M%C3%BCller&ignore-case=true").is_empty());
 
     // [LOK-4]
-    let clerk =
-        super::add_key(&console.scene.node, &["clerk", "--for", "console", "--group", "desk"]);
+    let clerk = add_key(&console.scene.node, &["clerk", "--for", "console", "--group", "desk"]);
     console.allow("console/shop/calls", "api_key/desk");
     assert_eq!(console.get_as(&clerk, "/shop/calls?search=refunded").status(), 403);
     for query in ["search=%2C", "unsearched=all"] {
         assert_eq!(console.get(&format!("/shop/calls?{query}")).status(), 400, "{query}");
+    }
+}
+
+#[test]
+fn the_box_and_its_downloads_match_whole_words_unless_asked_for_a_part() {
+    // [LOK-22]
+    let console = Console::new("");
+    for (name, email, order) in [
+        ("ann", "ann@example.com", "ORD-307"),
+        ("joann", "joann@example.com", "ORD-3073"),
+        ("jo", "jo.ann@example.com", "12345678"),
+        ("au", "ann@example.com.au", "123456789"),
+    ] {
+        console.call_as(&console.key, &format!("GET /{name}/{order}?to={}", encoded(email)));
+    }
+    let found = |query: &str| {
+        let calls = console.calls(&format!("/shop/calls?{query}"));
+        let paths = column(&calls, "path");
+        Vec::from_iter(paths.iter().rev().filter_map(|it| it.split('/').nth(1))).join(" ")
+    };
+    for (typed, expected) in [
+        ("ann@example.com", "ann"),
+        ("<ann@example.com>", "ann"),
+        ("\"ann@example.com\"", "ann"),
+        ("*ann@example.com", "ann joann jo"),
+        ("ann@example.com*", "ann au"),
+        ("@example.com", "ann joann jo"),
+        ("#ORD-307 (ORD-307) ORD-307.", "ann"),
+        ("ORD-307*", "ann joann"),
+        ("shop/jo", "jo"),
+        ("12345678", "jo"),
+    ] {
+        assert_eq!(found(&format!("search={}", encoded(typed))), expected, "{typed}");
+    }
+    assert_eq!(found("text=ann@example.com"), "ann joann jo au");
+    assert_eq!(found("text=ann@example.com&ignore-case=true&search=ann@example.com"), "ann");
+    let (proofs, list) = unzip(&console, "/shop/proofs?search=ann@example.com");
+    assert!(proofs.len() == 1 && list.lines().count() == 2, "{list}");
+}
+
+#[test]
+fn all_that_a_list_shows_finds_its_call_with_and_without_bloom_filters() {
+    // [LOK-20] [LOK-22]
+    let routes =
+        "[[route]]\napi = \"crm\"\nto = \"UPSTREAM\"\nauth = \"api\"\npublic = [\"crm.test\"]\n";
+    let console = Console::new(&format!("{SMALL_SEGMENTS}{routes}"));
+    let node = &console.scene.node;
+    let home = &console.scene.home;
+    let call = |line: &str| with("token", line).header("host", "crm.test");
+    for name in ["adelheid", "adelheid-2"] {
+        console.call_with(call(&format!("GET /of-{name}")), 200, &[("cmtp-user", name)], b"");
+    }
+    console.call_with(call("POST /busy"), 503, &[("connection", "close")], b"");
+    assert_eq!(console.send(&call("POST /lost").header(DROP, "1")).status(), 500);
+    let target = "0xSW:shop:orders:create";
+    let token = node.grant(&home.did, &["--write", "0xS:**"]);
+    home.cmtp(["call", &node.url(target), "--token", &token, "--data", "tea"]).succeeded();
+    node.cmtpd(&["member", "add", "brunhilde", &home.did]).succeeded();
+    let native = console.calls("/shop/calls?method=POST");
+    let native = column(&native, "path")[0];
+
+    for has_filters in [false, true] {
+        if has_filters {
+            console.summarize();
+            filters(&console);
+        }
+        for (query, path) in [
+            ("/crm/calls?search=api/adelheid", "/of-adelheid"),
+            ("/crm/calls?search=503", "/busy"),
+            ("/crm/calls?search=500", "/lost"),
+            ("/crm/calls?status=500", "/lost"),
+            ("/crm/calls?status=502", "/lost"),
+            (&format!("/shop/calls?search={}", home.did), native),
+            ("/shop/calls?search=brunhilde", native),
+            (&format!("/shop/calls?search={native}"), native),
+            (&format!("/shop/calls?path={target}"), native),
+        ] {
+            assert_eq!(column(&console.calls(query), "path"), [path], "{query}");
+        }
+        for (options, expected) in [
+            (["--text", "api/adelheid"], "0xS:crm:of-adelheid"),
+            (["--text", &home.did], target),
+            (["--status", "500"], "0xSW:crm:lost"),
+        ] {
+            let found = console.search(&options);
+            let mut targets = column(&found, "target");
+            targets.retain(|it| it.starts_with("0xS") && !it.contains(":console:"));
+            assert_eq!(targets, [expected], "{options:?}");
+        }
     }
 }
 

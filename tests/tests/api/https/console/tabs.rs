@@ -159,6 +159,8 @@ async fn without_https_one_tab_has_every_target_but_no_handshake() {
     assert!(own.iter().all(|call| call.get("member").is_none()));
     node.cmtpd(&["member", "add", "ada", &ada.did]).succeeded();
     assert_eq!(column(&calls("path=0xS:0x001"), "member"), ["ada"]);
+    // [LOK-22]
+    assert_eq!(column(&calls("search=0xSW:0x001:color"), "path"), ["0xSW:0x001:color"]);
     assert_eq!(column(&calls("text=blue"), "path"), ["0xEW:news", "0xSW:0x001:color"]);
     assert_eq!(column(&calls("path=0xS:0x001"), "path"), ["0xSW:0x001:color"]);
 

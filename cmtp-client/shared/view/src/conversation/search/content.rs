@@ -8,8 +8,9 @@ use memchr::memmem;
 use crate::body_text::{
     BodyFormat, BodyPart, BodyText, Envelope, HEADERS_END, TextGap, has_transfer_encoding, messages,
 };
+use crate::conversation::search::extent::Extent;
 use crate::conversation::search::gap::SearchGap;
-use crate::conversation::search::pattern::Pattern;
+use crate::conversation::search::pattern::{Hit, Pattern};
 
 /// The facts about a body, other than its [`BodyFormat`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,14 +41,13 @@ impl ContentSearch<'_> {
         if let Some(own) = body.gap() {
             SearchGap::Body(own.clone()).note(self.gap);
         }
-        let mut is_found = false;
-        // Each further reading would be made in vain.
-        body.any_reading(|reading| {
-            is_found = self.pattern.is_in(reading);
-            is_found || self.pattern.is_spent()
-        });
-        if is_found {
-            return true;
+        match self.find(body) {
+            Hit::Match => return true,
+            Hit::Unclear => SearchGap::UnclearWord.note(self.gap),
+            Hit::InWord if self.pattern.extent == Extent::DelimitedWord => {
+                SearchGap::InWord.note(self.gap)
+            }
+            Hit::InWord | Hit::Absent => {}
         }
         match BodyPart::loosely(body.decoded(), format).filter(|_| !at.is_nested) {
             Some(parts) => {
@@ -59,6 +59,24 @@ impl ContentSearch<'_> {
                 self.hidden_text(body, format, at).into_iter().for_each(|it| it.note(self.gap));
                 false
             }
+        }
+    }
+
+    fn find(&self, body: &BodyText) -> Hit {
+        let pattern = self.pattern;
+        let mut hit = Hit::Absent;
+        // Each further reading would be made in vain.
+        body.any_reading_with(pattern.plus(), |reading| {
+            hit = hit.max(pattern.find(reading));
+            hit == Hit::Match || pattern.is_spent()
+        });
+        // A model's next event may continue the word.
+        let joined =
+            body.joined().filter(|_| hit == Hit::Match && pattern.extent != Extent::Anywhere);
+        let texts = joined.into_iter().flat_map(|it| &it.texts);
+        match texts.map(|it| pattern.find(it.text.as_bytes())).max() {
+            Some(Hit::InWord) => Hit::Unclear,
+            _ => hit,
         }
     }
 

@@ -27,17 +27,22 @@ pub enum SearchGap {
     Crowded,
     /// A record of the message can't be decrypted.
     Unreadable,
-    /// The text is in the name or the attributes of the user, and so in each of their calls.
+    /// The text is in the name or the attributes of the sender, and so in each of their calls.
     InUser,
     /// The message decodes to more bytes than the search may read.
     OverBudget,
+    /// The text is only within a longer word, which an erasure must neither select nor overlook.
+    InWord,
+    /// The text is in binary data or in an event, where the end of its word is unknown.
+    UnclearWord,
 }
 
 impl SearchGap {
     /// Stores this gap unless there is one already. A gap in stored bytes replaces
-    /// [`Self::Withheld`], because it also matters to an erasure.
+    /// [`Self::Withheld`], because it also matters to an erasure. Any other replaces [`Self::InWord`].
     pub fn note(self, gap: &mut Option<Self>) {
-        if matches!(gap, None | Some(Self::Withheld)) {
+        let replaces_word = *gap == Some(Self::InWord) && self != Self::Withheld;
+        if replaces_word || matches!(gap, None | Some(Self::Withheld)) {
             *gap = Some(self);
         }
     }
@@ -55,11 +60,15 @@ impl fmt::Display for SearchGap {
             Self::CompressedMessage => "a message is compressed in an unknown way",
             Self::Crowded => "too many large calls were open at the same time",
             Self::InUser => {
-                "the text is only in the user's name, groups or attributes; select such calls with --user"
+                "the text is only in the sender's name, groups or attributes; select such calls with --user or --caller"
             }
             Self::OverBudget => {
                 "its content decodes to more than this search reads of one call; use `cmtp audit search`"
             }
+            Self::InWord => {
+                "the text is only within a longer word, which may be someone else's; --within-words selects such calls"
+            }
+            Self::UnclearWord => "binary data or an event has the text, but perhaps within a longer word",
             Self::Unreadable => "a part can't be decrypted",
         })
     }

@@ -70,7 +70,7 @@ impl Part {
 
     /// Searches the rest of the body, and starts another one.
     pub(super) fn end(&mut self, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        let is_found = self.window.end() || self.release(pattern, gap);
+        let is_found = self.release(pattern, gap);
         *self = Self::new(LayerFormat::default(), self.has_plain_strings);
         is_found
     }

@@ -239,33 +239,121 @@ fn releasing_a_body_searches_its_start_and_is_a_gap() {
     assert_eq!((search.buffered(), search.gap()), (0, Some(&SearchGap::Crowded)));
 }
 
+/// The place of a text in some content.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Place {
+    Whole,
+    Start,
+    End,
+    Inside,
+    /// Among the characters of a script without spaces.
+    Unspaced,
+}
+
+const ANN: &str = "ann@example.com";
+const PLACES: &[(&str, &[u8], Place)] = &[
+    (ANN, b"ann@example.com", Place::Whole),
+    (ANN, b"Write to <ann@example.com>.", Place::Whole),
+    (ANN, b"joann@example.com, or ann@example.com.", Place::Whole),
+    (ANN, b"b'ann@example.com'", Place::Whole),
+    (ANN, b"/users/ann@example.com.json?a", Place::Whole),
+    (ANN, br#""to:\nann\u0040example.com\tcc""#, Place::Whole),
+    (ANN, b"q=to+ann%40example.com+now", Place::Whole),
+    (ANN, b"next=%253Fto%253Dann%2540example.com%2526a", Place::Whole),
+    (ANN, "请联系ann@example.com谢谢".as_bytes(), Place::Whole),
+    (ANN, b"joann@example.com", Place::End),
+    (ANN, b"jo.ann@example.com", Place::End),
+    (ANN, b"jo-ann@example.com", Place::End),
+    (ANN, b"_ann@example.com", Place::End),
+    (ANN, b"jo+ann@example.com", Place::End),
+    (ANN, b"o'ann@example.com", Place::End),
+    (ANN, b"a+b=jo%2Bann%40example.com", Place::End),
+    (ANN, br"j\u00f6ann@example.com", Place::End),
+    (ANN, b"j\xf6ann@example.com", Place::End),
+    (ANN, b"ann@example.com.au", Place::Start),
+    (ANN, b"ann@example.com%2Eau", Place::Start),
+    (ANN, br"ann@example.com.\\u0061u", Place::Start),
+    (ANN, b"ann@example.community", Place::Start),
+    (ANN, b"joann@example.com.au", Place::Inside),
+    ("ann%40example.com", b"to%20ann%40example.com%20now", Place::Whole),
+    ("@example.com", b"ann@example.com", Place::Whole),
+    ("example.com", b"ann@example.com", Place::End),
+    ("ORD-307", b"(#ORD-307), ORD-3073", Place::Whole),
+    ("ORD-307", b"/invoices/ORD-307.pdf", Place::Whole),
+    ("ORD-307", b"ORD-3073", Place::Start),
+    ("ORD-307", b"ORD-307-2", Place::Start),
+    ("ORD-307", b"ORD-307.pdfx", Place::Start),
+    ("118", b"118.50", Place::Start),
+    ("22", b"%22", Place::End),
+    ("Zoë", "Zoë's lamp".as_bytes(), Place::Whole),
+    ("Zoe", "Zoe\u{308}".as_bytes(), Place::Start),
+    ("Müller", "Müller-Lüdenscheidt".as_bytes(), Place::Start),
+    ("Иван", "Иванов".as_bytes(), Place::Start),
+    ("राम", "राम्या".as_bytes(), Place::Start),
+    ("li li", b"mali li li", Place::Whole),
+    ("/users/jos", br#""https:\/\/example.com\/users\/jos""#, Place::Whole),
+    ("/users/jos", b"next=%2Fusers%2Fjos%2Forders", Place::Whole),
+    ("/users/jos", b"/users/jos%C3%A9", Place::Start),
+    ("王伟", "「王伟」".as_bytes(), Place::Whole),
+    ("王伟", br#""\u738b\u4f1f\u660e""#, Place::Unspaced),
+    ("田中", "田中さんの注文".as_bytes(), Place::Unspaced),
+    ("민수", "김민수님".as_bytes(), Place::Unspaced),
+    ("สมชาย", "คุณสมชายครับ".as_bytes(), Place::Unspaced),
+];
+
 #[test]
-fn a_whole_word_is_decided_after_decoding() {
-    for (text, matches) in [
-        (r#""https:\/\/example.com\/users\/jos""#, 1),
-        (r#""{\"self\": \"/users/jos\"}""#, 1),
-        ("next=%2Fusers%2Fjos%2Forders", 1),
-        (r#""/users/jos\u00e9""#, 0),
-        ("/users/jos%C3%A9", 0),
-        ("/users/josh", 0),
-    ] {
-        let is_word = |byte: u8| !byte.is_ascii() || byte.is_ascii_alphanumeric() || byte == b'%';
-        let search = TextSearch::any_of(["shop:users:jos", "/users/jos"]).whole_word(is_word);
-        let in_field = vec![layer(Step::ORIGIN, &[("location", text)])];
-        for layers in calls(&[], text.as_bytes(), 1).into_iter().chain([in_field]) {
-            assert_eq!(run(search.clone(), layers), (matches, None), "{text}");
+fn each_extent_finds_its_places_and_an_erasure_overlooks_none() {
+    // [ERA-10] [LOK-20] [LOK-22]
+    for &(text, content, place) in PLACES {
+        let field = Field::new("location", content).unwrap();
+        let in_field = vec![layer(Step::ORIGIN, &[]).with_private(Salt([1; 16]), field)];
+        let in_body = [1, 100].into_iter().flat_map(|size| calls(&[], content, size));
+        let headers = [("content-type", "text/plain"), ("content-encoding", "gzip")];
+        let is_utf8 = str::from_utf8(content).is_ok();
+        let in_body = in_body.filter(|_| is_utf8).chain(calls(&headers, &gzip(content), 7));
+        for layers in in_body.chain([in_field]) {
+            let context = format!("{text} in {}", content.escape_ascii());
+            let find = |extent| {
+                run(TextSearch::new(text.as_bytes()).ignore_case().extent(extent), layers.clone())
+            };
+            let is_word = matches!(place, Place::Whole | Place::Unspaced);
+            for (extent, is_found) in [
+                (Extent::Anywhere, true),
+                (Extent::Word, is_word),
+                (Extent::WordStart, is_word || place == Place::Start),
+                (Extent::WordEnd, is_word || place == Place::End),
+            ] {
+                let (matches, gap) = find(extent);
+                assert_eq!((matches > 0, gap), (is_found, None), "{extent:?}: {context}");
+            }
+            let (matches, gap) = find(Extent::DelimitedWord);
+            assert_eq!(matches > 0, place == Place::Whole, "{context}");
+            assert!(matches > 0 || gap == Some(SearchGap::InWord), "{context}");
+            let (terms, _) = collected(layers.clone());
+            assert!(Terms::of(text.as_bytes()).all(|it| terms.contains(&it)), "{context}");
         }
     }
 }
 
 #[test]
-fn a_whole_word_may_overlap_part_of_a_longer_word() {
-    for (text, matches) in [("mali li li", 1), ("li li", 1), ("mali li lia", 0)] {
-        let search = TextSearch::new(b"li li").whole_word(|byte| byte.is_ascii_alphabetic());
-        let in_field = vec![layer(Step::ORIGIN, &[("location", text)])];
-        let in_body = [1, 3, 100].into_iter().flat_map(|size| calls(&[], text.as_bytes(), size));
-        for layers in in_body.chain([in_field]) {
-            assert_eq!(run(search.clone(), layers), (matches, None), "{text}");
+fn a_word_whose_end_is_unknown_is_a_gap() {
+    // [LOK-22]
+    let event = |part: &str| {
+        format!("data: {{\"choices\":[{{\"index\":0,\"delta\":{{\"content\":\"{part}\"}}}}]}}\n\n")
+    };
+    let unclear = (0, Some(SearchGap::UnclearWord));
+    for (kind, body, result) in [
+        ("application/x-protobuf", "\n\x07ORD-307B\x01a".to_owned(), (1, None)),
+        ("application/x-protobuf", "\n\x0bsee ORD-307B\x01a".to_owned(), unclear.clone()),
+        ("text/event-stream", event("ORD-307") + &event(" is late"), (1, None)),
+        ("text/event-stream", event("ORD-307") + &event("3"), unclear),
+    ] {
+        for layers in calls(&[("content-type", kind)], body.as_bytes(), 3) {
+            assert_eq!(
+                run(TextSearch::new(b"ORD-307").extent(Extent::Word), layers),
+                result,
+                "{body}"
+            );
         }
     }
 }

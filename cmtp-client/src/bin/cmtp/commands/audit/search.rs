@@ -53,7 +53,7 @@ use crate::terminal::say;
 /// --unsearched lists them all.
 ///
 /// Exit codes: 0 success, even if nothing matches, 2 usage error, 3 S3 is unreachable, 4 the journal is
-/// damaged.
+/// damaged, or shorter than its checkpoint.
 #[derive(Args)]
 #[command(verbatim_doc_comment, mut_arg("user", |user| user.value_parser(searched_user)))]
 pub(crate) struct Search {
@@ -131,7 +131,11 @@ impl Search {
             notes::unsearched(&summary.unsearched);
             notes::credentials(&summary.credentials, &self.filter);
             summary.hints.iter().for_each(notes::hint);
-        } else if summary.is_complete && summary.unsearched.is_empty() && pruned.is_empty() {
+        } else if summary.is_complete
+            && !summary.lacks_entries
+            && summary.unsearched.is_empty()
+            && pruned.is_empty()
+        {
             say!("cmtp: the filters could be applied to every request");
         }
         pruned.iter().for_each(|note| say!("cmtp: note: {note}"));
@@ -140,7 +144,7 @@ impl Search {
         if has_filters && lacks_terms && started.elapsed() > SLOW_SEARCH {
             say!("cmtp: note: {}", BloomQuery::SCAN_REASON);
         }
-        if !damage.borrow().is_empty() {
+        if !damage.borrow().is_empty() || summary.lacks_entries {
             return Err(Failure::invalid(anyhow!(
                 "{path}: the journal is damaged, so requests may be missing; run `cmtp audit verify`"
             )));
@@ -211,11 +215,9 @@ impl Listing<Commits> for Printer {
 
     fn warn(&mut self, commits: &Commits, missing: MissingEntries) {
         let MissingEntries { node, found, expected, .. } = missing;
+        let of_node = node.map(|it| format!(" of node {it}")).unwrap_or_default();
         commits.progress.suspend(|| {
-            say!(
-                "cmtp: warning: the archive has only {found} of the {expected} entries of node {node}, so requests may \
-                 be missing; run `cmtp audit verify`"
-            );
+            say!("cmtp: warning: the journal{of_node} has only {found} of its {expected} entries");
         });
     }
 }

@@ -84,13 +84,6 @@ pub(super) fn hint(hint: &Hint) {
                 "cmtp: a call without valid credentials gets 401 and is not journalled; see the log of the node or door"
             );
         }
-        Hint::UnknownOutcomes(writes) => {
-            let writes = count(*writes, "write", "writes");
-            say!(
-                "cmtp: left out {writes} with an unknown outcome, for which an HTTP client may have got 500; \
-                 to include them, pass --status 500-504"
-            );
-        }
         Hint::Below(requests) => {
             let requests = count(*requests, "request", "requests");
             say!(
