@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cmtp_spec::{FrameType, Step, binding, limits};
 
 use crate::assemble::{Assembler, Part, Source};
+use crate::chain::Link;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::frame::{Frame, FrameReader};
 use crate::framing;
@@ -46,8 +47,8 @@ impl Unverified<Message> {
         file.advance(StoredHeader::LENGTH);
         let (message, is_sealed) = read_frames(file, may_be_partial)?;
         // [DUP-12] Input needs version 1, which only a duplex call may have.
-        let may_be_duplex = message.origin().is_none_or(is_duplex) || has_input(&message);
-        let is_right = if header.is_duplex { may_be_duplex } else { !has_input(&message) };
+        let may_be_duplex = message.origin().is_none_or(is_duplex) || has_input(&message.links);
+        let is_right = if header.is_duplex { may_be_duplex } else { !has_input(&message.links) };
         if !is_right {
             return Err(in_header(Kind::WrongVersion.at(binding::STORED_MAGIC.len() as u64)));
         }
@@ -70,8 +71,10 @@ impl StoredHeader {
         Self { is_duplex: is_duplex(origin) }
     }
 
-    fn of(message: &Message) -> Self {
-        Self { is_duplex: message.origin().is_some_and(is_duplex) || has_input(message) }
+    /// Returns the header for a message that begins with `links`. If its origin is withheld, they must be all of them.
+    pub(crate) fn of(links: &[Link]) -> Self {
+        let origin = links.first().and_then(Link::layer);
+        Self { is_duplex: origin.is_some_and(is_duplex) || has_input(links) }
     }
 
     /// Reads the start of a file.
@@ -101,22 +104,32 @@ impl StoredHeader {
     }
 }
 
-fn has_input(message: &Message) -> bool {
-    message.links.iter().any(|link| link.step() == Step::INPUT)
+fn has_input(links: &[Link]) -> bool {
+    links.iter().any(|link| link.step() == Step::INPUT)
+}
+
+/// Writes `links`, which follow `before` other layers, with the interim seals between them.
+pub(crate) fn encode_layers(
+    links: &[Link],
+    before: u32,
+    interims: &[(u32, Seal)],
+    out: &mut BytesMut,
+) {
+    let mut interims = interims.iter().peekable();
+    for (number, link) in (before + 1..).zip(links) {
+        link.encode(out);
+        while let Some((_, seal)) = interims.next_if(|(covered, _)| *covered == number) {
+            framing::write(FrameType::INTERIM, out, |out| seal.encode(out));
+        }
+    }
 }
 
 impl Message {
     /// Encodes the message in stored form.
     pub fn to_stored(&self) -> Bytes {
         let mut out = BytesMut::new();
-        StoredHeader::of(self).encode(&mut out);
-        let mut interims = self.interims.iter().peekable();
-        for (number, link) in (1..).zip(&self.links) {
-            link.encode(&mut out);
-            while let Some((_, seal)) = interims.next_if(|(covered, _)| *covered == number) {
-                framing::write(FrameType::INTERIM, &mut out, |out| seal.encode(out));
-            }
-        }
+        StoredHeader::of(&self.links).encode(&mut out);
+        encode_layers(&self.links, 0, &self.interims, &mut out);
         framing::write(FrameType::SEAL, &mut out, |out| self.seal.encode(out));
         out.freeze()
     }

@@ -1,5 +1,7 @@
 //! Reassembly of a message from its journal records.
 
+use std::mem::take;
+
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::{EntryType, LayerFlags, limits};
 
@@ -8,12 +10,15 @@ use crate::chain::{Chain, Link, LinkError};
 use crate::core::RedactedLayer;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::frame::{Frame, FrameReader};
+use crate::hash::Digest;
 use crate::journal::record::Record;
 use crate::key::PublicKey;
+use crate::keylist::KeyList;
 use crate::mesh::FORWARDED_LAYERS;
 use crate::message::Message;
 use crate::receipt::Receipt;
 use crate::seal::Seal;
+use crate::stored::{StoredHeader, encode_layers};
 
 /// Reassembles a message from its records, and checks it against the recorded seal hashes.
 #[derive(Debug)]
@@ -23,6 +28,11 @@ pub struct MessageReader {
     links: Vec<Link>,
     interims: Vec<(u32, Seal)>,
     seal: Option<Seal>,
+    /// The layer hashes, or `None` once there are too many to store.
+    heads: Option<Vec<Digest>>,
+    is_body_unread: bool,
+    /// The number of layers that [`Self::write_proof`] has taken.
+    written: u32,
     /// Whether a record had neither content nor cores, so that the chain cannot be followed.
     lost: bool,
 }
@@ -30,8 +40,17 @@ pub struct MessageReader {
 impl MessageReader {
     /// Creates a reader. `sealers` are the keys that may have sealed the message.
     pub const fn new(sealers: Vec<PublicKey>) -> Self {
-        let chain = Chain::EMPTY;
-        Self { sealers, chain, links: Vec::new(), interims: Vec::new(), seal: None, lost: false }
+        Self {
+            sealers,
+            chain: Chain::EMPTY,
+            links: Vec::new(),
+            interims: Vec::new(),
+            seal: None,
+            heads: Some(Vec::new()),
+            is_body_unread: false,
+            written: 0,
+            lost: false,
+        }
     }
 
     /// Adds the message's next record.
@@ -66,7 +85,14 @@ impl MessageReader {
         };
         let (before, mut expected_cores) = (self.links.len(), BytesMut::new());
         for link in read_links(frames, self.chain.length())? {
-            self.chain.push(&link)?;
+            let head = self.chain.push(&link)?;
+            self.heads.take_if(|heads| heads.len() as u64 >= limits::HEADS_MAX);
+            if let Some(heads) = &mut self.heads {
+                heads.push(head);
+            }
+            if self.chain.length() == 1 {
+                self.is_body_unread = link.flags().0 & LayerFlags::BODY_UNREAD.0 != 0;
+            }
             redacted(&self.chain, &link).encode(&mut expected_cores);
             self.links.push(link);
         }
@@ -87,9 +113,27 @@ impl MessageReader {
         let seal = Seal { receipt: Some(receipt), ..Seal::new(sealer, entry.seal) };
         match entry.entry_type {
             EntryType::SEGMENT => self.interims.push((length, seal)),
-            _ => self.seal = Some(seal),
+            // [FRM-17] A SEAL MUST carry `body-unread` if, and only if, layer 0 has the flag of that
+            // name.
+            _ => self.seal = Some(Seal { body_unread: self.is_body_unread, ..seal }),
         }
         Ok(())
+    }
+
+    /// Moves the layers that were read since the last call to `out`, as the next part of the message's proof.
+    ///
+    /// After the last record, it returns the seal, which must end the file as a [`Frame::Seal`]. The caller may
+    /// first add an inclusion proof. Call this after each record to hold only that one in memory.
+    pub fn write_proof(&mut self, keys: Option<&KeyList>, out: &mut BytesMut) -> Option<Seal> {
+        let links = take(&mut self.links);
+        if self.written == 0 && !links.is_empty() {
+            StoredHeader::of(&links).encode(out);
+        }
+        encode_layers(&links, self.written, &take(&mut self.interims), out);
+        self.written = self.chain.length();
+        // [STO-5] A stored response SHOULD have the key list and `heads`.
+        let seal = self.seal.take()?;
+        Some(Seal { keys: keys.cloned(), heads: self.heads.take(), ..seal })
     }
 
     /// Replaces the keys that may have sealed the following records.
@@ -102,7 +146,7 @@ impl MessageReader {
         self.chain
     }
 
-    /// Returns the layers so far.
+    /// Returns the layers so far, except those that [`Self::write_proof`] has taken.
     pub fn links(&self) -> &[Link] {
         &self.links
     }
@@ -136,11 +180,7 @@ impl MessageReader {
 
     /// Returns the complete message, if its final seal was read.
     pub fn into_message(self) -> Option<Message> {
-        let mut seal = self.seal?;
-        // [FRM-17] A SEAL MUST carry `body-unread` if, and only if, layer 0 has the flag of that
-        // name.
-        seal.body_unread = self.links.first()?.flags().0 & LayerFlags::BODY_UNREAD.0 != 0;
-        Some(Message { links: self.links, interims: self.interims, seal })
+        Some(Message { links: self.links, interims: self.interims, seal: self.seal? })
     }
 }
 

@@ -6,12 +6,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use cmtp_client::door::LinkToken;
 use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser};
-use cmtp_codec::journal::{Record, read_links};
-use cmtp_codec::{
-    Chain, Digest, Entry, Frame, KeyList, Layer, PublicKey, Receipt, Seal, StoredHeader, Verified,
-    Verifier,
-};
-use cmtp_spec::{EntryType, KeyUse, limits};
+use cmtp_codec::journal::{MessageReader, Record, RecordError, read_links};
+use cmtp_codec::{KeyList, Receipt, Seal, Verified, Verifier};
+use cmtp_spec::{EntryType, KeyUse};
 
 use crate::gateway::link::Link;
 use crate::gateway::proofs::journal::archived::{ArchiveReader, ArchivedRecords};
@@ -46,9 +43,7 @@ pub(super) struct Pieces {
     credentials: Vec<String>,
     api: Option<ApiName>,
     token: Option<LinkToken>,
-    chain: Chain,
-    /// The layer hashes, or `None` once there are too many to store.
-    heads: Option<Vec<Digest>>,
+    message: MessageReader,
 }
 
 /// The place of a message's records.
@@ -90,8 +85,10 @@ impl Pieces {
         is_open: bool,
     ) -> Self {
         let keys = Arc::new(keys);
+        let sealers = keys.keys.iter().filter(|row| row.key_use == KeyUse::LAYER);
         Self {
             source,
+            message: MessageReader::new(sealers.map(|row| row.key).collect()),
             verifier: Verifier::new(Some(keys.root), Some(Arc::clone(&keys))),
             keys,
             is_open,
@@ -99,8 +96,6 @@ impl Pieces {
             credentials: query.credentials.clone(),
             api: query.api.clone(),
             token: query.link.token,
-            chain: Chain::EMPTY,
-            heads: Some(Vec::new()),
         }
     }
 
@@ -114,23 +109,14 @@ impl Pieces {
         let mut frames = BytesMut::new();
         let pause_at = self.searched() + SEARCHED_PER_PART;
         while let Some((index, record, receipt)) = self.next_record(pause_at)? {
-            self.append(&record, &mut frames)?;
-            match record.entry.entry_type {
-                EntryType::INTENT => {}
-                EntryType::SEGMENT => {
-                    Frame::Interim(self.seal(&record.entry, receipt, Chain::interim_seal)?)
-                        .encode(&mut frames);
-                    // Records that wait for the next call would keep their whole commit in memory.
-                    if !matches!(&self.source, Source::Journal(it) if !it.read.is_empty()) {
-                        return Ok(Piece::Earlier(frames));
-                    }
-                }
-                _ => {
-                    let mut seal = self.seal(&record.entry, receipt, Chain::seal)?;
-                    // [STO-5] A stored response has the key list, and SHOULD include `heads`.
-                    (seal.keys, seal.heads) = (Some(KeyList::clone(&self.keys)), self.heads.take());
-                    return Ok(Piece::Last { frames, seal, index });
-                }
+            self.push(&record, receipt)?;
+            if let Some(seal) = self.message.write_proof(Some(&self.keys), &mut frames) {
+                return Ok(Piece::Last { frames, seal: Box::new(seal), index });
+            }
+            // Records that wait for the next call would keep their whole commit in memory.
+            let has_more = matches!(&self.source, Source::Journal(it) if !it.read.is_empty());
+            if record.entry.entry_type == EntryType::SEGMENT && !has_more {
+                return Ok(Piece::Earlier(frames));
             }
         }
         match self.is_open {
@@ -157,41 +143,29 @@ impl Pieces {
         }
     }
 
-    /// Adds the layers of a record to `frames` and to the chain. Its encryption vouches for the bodies.
-    fn append(&mut self, record: &Record, frames: &mut BytesMut) -> Result<(), Missing> {
-        let (hidden, seal) = (&record.hidden, &record.entry.seal);
-        let Some((content, cores)) = hidden.content(seal).zip(hidden.cores(seal)) else {
-            return Err(if record.has_damaged_key() {
+    /// Adds a record to the message, and its cores to the verifier.
+    fn push(&mut self, record: &Record, receipt: Receipt) -> Result<(), Missing> {
+        let before = self.message.chain().length();
+        self.message.push(record, receipt).map_err(|error| match error {
+            RecordError::Erased | RecordError::OtherKey if record.has_damaged_key() => {
                 damaged("a key is damaged")
-            } else {
-                Missing::Erased
-            });
-        };
-        if self.chain.length() == 0 {
-            let links = read_links(content.clone(), 0).map_err(damaged)?;
-            let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
-            if let Some(user) = &self.user {
-                self.check_holder(user, &links, origin)?;
             }
-            StoredHeader::for_origin(origin).encode(frames);
+            RecordError::Erased => Missing::Erased,
+            error => damaged(error),
+        })?;
+        if let Some(user) = self.user.as_ref().filter(|_| before == 0) {
+            self.check_holder(user, self.message.links())?;
         }
-        for core in read_links(cores, self.chain.length()).map_err(damaged)? {
-            let head = self.chain.push(&core).map_err(damaged)?;
+        let cores = record.hidden.cores(&record.entry.seal).unwrap_or_default();
+        for core in read_links(cores, before).map_err(damaged)? {
             self.verifier.link(core).map_err(damaged)?;
-            self.heads.take_if(|heads| heads.len() as u64 >= limits::HEADS_MAX);
-            self.heads.iter_mut().for_each(|heads| heads.push(head));
         }
-        frames.extend_from_slice(&content);
         Ok(())
     }
 
     /// Checks that the message which begins with `links` is the one that the link was made for.
-    fn check_holder(
-        &self,
-        id: &str,
-        links: &[cmtp_codec::Link],
-        origin: &Layer,
-    ) -> Result<(), Missing> {
+    fn check_holder(&self, id: &str, links: &[cmtp_codec::Link]) -> Result<(), Missing> {
+        let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
         // [DOR-24] After a restore, another caller may have sent the same id.
         // A `forbid` for every principal denies the listener too, which then is not admitted as a door.
         let user = DoorUser::read(origin).ok().flatten();
@@ -211,19 +185,6 @@ impl Pieces {
             return Err(Missing::Forged);
         }
         Ok(())
-    }
-
-    /// Returns the seal of `entry`, which does not name its key.
-    fn seal(
-        &self,
-        entry: &Entry,
-        receipt: Receipt,
-        hash: fn(&Chain, &PublicKey) -> Digest,
-    ) -> Result<Box<Seal>, Missing> {
-        let sealers = self.keys.keys.iter().filter(|row| row.key_use == KeyUse::LAYER);
-        let key = sealers.map(|row| row.key).find(|key| hash(&self.chain, key) == entry.seal);
-        let key = key.ok_or_else(|| damaged("the recorded layers do not match the seal"))?;
-        Ok(Box::new(Seal { receipt: Some(receipt), ..Seal::new(key, entry.seal) }))
     }
 }
 

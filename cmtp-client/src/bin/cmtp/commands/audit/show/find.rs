@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use anyhow::anyhow;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use cmtp_client::archive::{ArchiveError, Seeker, Start};
 use cmtp_client::audit::search::{Content, Names, Request};
 use cmtp_client::program::Progress;
 use cmtp_client::text::{self, PROOF_LINK};
 use cmtp_codec::journal::{Commit, MessageReader, Record, Sealers};
 use cmtp_codec::log::log_origin;
-use cmtp_codec::{KeyList, Link};
+use cmtp_codec::{Frame, KeyList, Link};
 use cmtp_spec::EntryType;
 use uuid::Uuid;
 
@@ -253,16 +253,16 @@ impl Collector {
 
     fn finish(&mut self) -> Outcome<Vec<Found>> {
         let found = std::mem::take(&mut self.messages).into_iter().map(|(begin, message)| {
-            let (request, reader) = message.ok_or_else(|| {
+            let (request, mut reader) = message.ok_or_else(|| {
                 Failure::invalid(anyhow!(
                     "no message starts at entry {begin}; run `cmtp audit verify`"
                 ))
             })?;
             let links = reader.links().to_vec();
-            let stored = reader.into_message().map(|mut message| {
-                // [STO-5] A stored response SHOULD include the node's key list.
-                message.seal.keys.clone_from(&self.keys);
-                message.to_stored()
+            let mut file = BytesMut::new();
+            let stored = reader.write_proof(self.keys.as_ref(), &mut file).map(|seal| {
+                Frame::Seal(Box::new(seal)).encode(&mut file);
+                file.freeze()
             });
             Ok(Found { request, links, stored })
         });
