@@ -3,6 +3,8 @@
 //! Proofs show these, so they must not change by accident. `pipeline/paths.txt` has the requests and
 //! the results. `CMTP_UPDATE=1 tests/run pipeline::` rewrites the results.
 
+mod proofs;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::{env, fs, thread};
@@ -17,10 +19,13 @@ use cmtp_tests::{NatsServer, Node, root, round_trip};
 use futures::StreamExt;
 use serde_json::json;
 
+use self::proofs::Ways;
+
 #[tokio::test(flavor = "multi_thread")]
-async fn each_path_has_its_recorded_layers_status_and_entry() {
+async fn each_path_has_its_recorded_layers_status_and_entry_and_valid_proofs() {
     let (bus, identity) = (NatsServer::start(), Identity::from_seed(&[7; 32]).unwrap());
-    let node = Node::start(&config(&bus, &identity));
+    let ways = Ways::new();
+    let node = Node::start(&ways.configure(&config(&bus, &identity)));
     start_plain_service(&bus).await;
     let _layered = Service::new("layered", "0.1.0", identity)
         .for_node(node.did.parse().unwrap())
@@ -41,13 +46,13 @@ async fn each_path_has_its_recorded_layers_status_and_entry() {
     let path = root().join("tests/tests/pipeline/paths.txt");
     let recorded = fs::read_to_string(&path).unwrap();
     let mut found = String::new();
+    let mut calls = Vec::new();
     for line in recorded.lines().filter(|line| !line.starts_with(' ')) {
         found += &format!("{line}\n");
         if !line.is_empty() && !line.starts_with('#') {
-            found += &format!(
-                "    {}\n",
-                describe(&caller.connection.call(request(line)).await.unwrap())
-            );
+            let answer = caller.connection.call(request(line)).await.unwrap();
+            found += &format!("    {}\n", describe(&answer));
+            calls.push((line, answer.replay().message.clone()));
         }
     }
     if env::var_os("CMTP_UPDATE").is_some() {
@@ -56,6 +61,7 @@ async fn each_path_has_its_recorded_layers_status_and_entry() {
     let difference =
         found.lines().zip(recorded.lines()).position(|(found, recorded)| found != recorded);
     assert!(found == recorded, "the first difference is after line {difference:?}:\n{found}");
+    ways.check(&node, calls);
 }
 
 /// Parses a target, followed by fields as `name=value` and a body.
@@ -84,7 +90,7 @@ fn config(bus: &NatsServer, layered: &Identity) -> String {
     [
         format!("bus = \"nats={}\"\n", bus.url),
         "[names]\n\"echo.mcom\" = \"0xS:echo\"\n\"audit.mcom\" = \"0xE:audit\"\n".to_owned(),
-        format!("[[route]]\napi = \"shop\"\nto = \"{upstream}\"\n"),
+        format!("[[route]]\napi = \"shop\"\nto = \"{upstream}\"\npublic = [\"*\"]\n"),
         routes("web:*", &upstream, ""),
         routes("late", &format!("{upstream}/hang"), "timeout-ms = 1000"),
         routes("down", "http://127.0.0.1:1", ""),
