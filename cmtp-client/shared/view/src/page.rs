@@ -161,6 +161,9 @@ fn notice(replay: &Replay, download: Markup) -> Markup {
 fn header(replay: &Replay) -> Markup {
     let (summary, links) = (Summary::of(replay), &replay.message.links);
     let id = replay.message.origin().and_then(|origin| origin.fixed(FieldIndex::MESSAGE_ID));
+    // Without the admit layer, the key may be that of a door.
+    let is_direct = replay.door().is_none() && !replay.message.withholds_admission();
+    let caller = links.first().filter(|origin| is_direct && origin.is_signed());
     html! {
         header {
             h1 {
@@ -172,6 +175,9 @@ fn header(replay: &Replay) -> Markup {
             dl.meta {
                 @if let Some(user) = replay.door().as_ref().and_then(Door::user_id) {
                     div { dt { "User" } dd { bdi { (printable(user)) } } }
+                }
+                @if let Some(origin) = caller {
+                    div { dt { "Caller" } dd { (text::id(&origin.actor().to_string())) } }
                 }
                 @if let Some(origin) = links.first() {
                     div { dt { "Sent" } dd { (text::time(origin.time())) } }

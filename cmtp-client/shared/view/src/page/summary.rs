@@ -2,11 +2,13 @@
 
 use std::fmt;
 
-use cmtp_codec::{Body, Fqmn, Layer, Link, Replay};
+use cmtp_codec::http::Door;
+use cmtp_codec::{Body, Fqmn, Layer, Link, Message, Replay};
 use cmtp_spec::{FieldIndex, Step};
 
 use crate::http::HttpRequest;
-use crate::page::{target, target_text, text, timeline};
+use crate::page::{target, target_text, text};
+use crate::postdated::Postdated;
 use crate::status::StatusText;
 use crate::value::printable;
 
@@ -22,7 +24,7 @@ pub struct Summary {
     pub path: String,
     /// The status of the response.
     pub status: StatusText,
-    /// Microseconds from the request to the seal, by the clocks of those who took part.
+    /// Microseconds from the request's arrival at the node to the seal.
     pub duration: u64,
 }
 
@@ -40,7 +42,7 @@ impl Summary {
             method: method.map(printable),
             path,
             status: StatusText::headline(&replay.message),
-            duration: timeline::total(&timeline::spans(replay)),
+            duration: duration(&replay.message),
         }
     }
 
@@ -57,6 +59,15 @@ impl fmt::Display for Summary {
         }
         write!(f, "{} → {}", self.path, self.status)
     }
+}
+
+/// Measures with the node's clock alone, as the console's list does. The caller's clock may be wrong.
+fn duration(message: &Message) -> u64 {
+    let links = &message.links;
+    let arrived = links.get(usize::from(!Door::is_in_node(links))).map(Link::time);
+    let sealed = message.entry().filter(|_| Postdated::of(message).is_none()).map(|it| it.time);
+    let ended = sealed.or_else(|| links.last().map(Link::time));
+    ended.zip(arrived).map_or(0, |(ended, arrived)| ended.saturating_sub(arrived))
 }
 
 /// Returns the method of a request to another kind of service. The caller's `http-method` is not used,

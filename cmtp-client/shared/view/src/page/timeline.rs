@@ -14,7 +14,7 @@ use crate::walk::branches;
 
 /// The time that led up to a layer or to the final seal, in microseconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+struct Span {
     /// The sum of the earlier durations.
     start: u64,
     /// `None` for the request, without a timestamp, or if two clocks disagree.
@@ -34,7 +34,7 @@ struct Row<'a> {
 }
 
 /// Returns a span for each layer, and one for the final seal.
-pub(super) fn spans(replay: &Replay) -> Vec<Span> {
+fn spans(replay: &Replay) -> Vec<Span> {
     let message = &replay.message;
     let sealed = message.seal.receipt.as_ref().map(|receipt| receipt.statement.time);
     let sealed = sealed.filter(|_| Postdated::of(message).is_none());
@@ -49,7 +49,7 @@ pub(super) fn spans(replay: &Replay) -> Vec<Span> {
     times.map(span).collect()
 }
 
-pub(super) fn total(spans: &[Span]) -> u64 {
+fn total(spans: &[Span]) -> u64 {
     spans.last().map_or(0, |last| last.start.saturating_add(last.duration.unwrap_or(0)))
 }
 
