@@ -20,6 +20,8 @@ use cmtp_tests::{Home, Node, OutputExt, Running, copy, root, stdout_of, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
+use crate::api::client::Call;
+
 /// The build of `cmtp-client/browser` that is embedded in `cmtp`.
 const VERIFIER: &str = "cmtp-client/browser/verifier.wasm";
 
@@ -117,6 +119,11 @@ fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
     let node = Node::start(&orders_route(&api));
     let token = node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
+    // The page begins with the stored calls, except those of another node.
+    for node in [&node, &Node::start(&orders_route(&api))] {
+        let call = Call::new("PATCH /v1/customers?name=Zo%C3%AB+M%C3%BCller&status=204");
+        call.body("email=zoe%40example.com").to(&ApiDoor::start(node, &home, "orders", &[]));
+    }
     let mut browsing = Browsing::begin("calls.mjs", &home, &node.url(""), &options);
     browsing.wait_for("read");
     node.signal("TERM");

@@ -14,7 +14,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use cmtp_codec::{Digest, Link, PublicKey};
 use cmtp_spec::FieldIndex;
 use cmtp_view::{
-    Call, Expectations, ProofVerdict, SavedFile, Summary, article, evaluate, target_text, value,
+    BodyFormat, BodyText, Call, CallBody, Expectations, ProofVerdict, SavedFile, Summary, article,
+    evaluate, target_text, value,
 };
 use serde_json::{Value, json};
 
@@ -87,12 +88,10 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
     let saved = SavedFile { name, digest: Digest::of(file) };
     let (status, summary) = (replay.message.status(), Summary::of(replay));
     let state_field = |name: &'static str| Some((name, origin?.literal(name)?));
-    let body = Call::of(&replay.message.links).response_body();
-    let run = body.runs().next().filter(|_| !body.is_withheld());
-    let joined = run.as_ref().and_then(|it| Some(it.text.joined()?.labelled()));
-    let text = run.as_ref().and_then(|it| it.text.text());
-    // A compressed body may have 16 MiB of text, and the page stores this for each call.
-    let start = |text: &str| text[..text.floor_char_boundary(SEARCHED_MAX)].to_owned();
+    let call = Call::of(&replay.message.links);
+    let body = call.response_body();
+    let path = BodyText::new(summary.path.as_bytes(), BodyFormat::default());
+    let texts = [searched_text(&path), searched_body(&call.request_body()), searched_body(&body)];
     Ok(json!({
         "verdict": report.verdict.name(),
         "target": target_text(replay),
@@ -106,9 +105,26 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
         "time": replay.message.links.first().map(Link::time),
         "id": id,
         "body": body.whole().as_deref().and_then(|body| str::from_utf8(body).ok()),
-        "text": Vec::from_iter(joined.as_deref().into_iter().chain(text).map(start)).join("\n"),
+        "text": texts.concat(),
         "html": article(replay, Some(&saved)),
     }))
+}
+
+fn searched_body(body: &CallBody<'_>) -> String {
+    let run = body.runs().next().filter(|run| !body.is_withheld() && run.text.text().is_some());
+    run.map(|it| searched_text(&it.text)).unwrap_or_default()
+}
+
+/// Returns the start of each reading of a text, such as the one without percent-encoding.
+fn searched_text(text: &BodyText) -> String {
+    let mut readings = String::new();
+    text.any_reading(|reading| {
+        // A compressed body may have 16 MiB of text, and the page stores this for each call.
+        readings += &String::from_utf8_lossy(&reading[..reading.len().min(SEARCHED_MAX)]);
+        readings.push('\n');
+        readings.len() > 2 * SEARCHED_MAX
+    });
+    readings
 }
 
 /// Ignores poisoning: there is one thread, and nothing panics while holding a lock.
@@ -118,7 +134,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The fields of a read of State. The page checks that a response is for those that it sent.
 const STATE_FIELDS: [&str; 3] = ["verb", "after", "version"];
-/// Bytes of a response's text that the door's page searches.
+/// Bytes of a body's text that the door's page searches.
 const SEARCHED_MAX: usize = 1 << 20;
 
 static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());

@@ -1,12 +1,18 @@
 //! An in-memory history of the door's latest exchanges.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 use bytes::Bytes;
-use cmtp_codec::Layer;
-use cmtp_spec::FieldIndex;
+use cmtp_codec::{Layer, Part, PublicKey};
+use cmtp_spec::{FieldIndex, Status};
+use cmtp_view::HttpRequest;
 use uuid::Uuid;
+
+use crate::door::proofs::ProofFile;
+use crate::door::proofs::reader::{PartReader, read_origin, read_seal};
 
 /// The latest exchanges of a [`Gateway`](crate::door::Gateway), in memory.
 ///
@@ -47,6 +53,25 @@ impl Exchange {
         }
     }
 
+    /// Reads a proof, unless it is incomplete, damaged or of another node than `node`.
+    fn read(directory: &Path, file: &ProofFile, node: PublicKey) -> Option<Self> {
+        let (seal, _) = read_seal(directory, file).ok().filter(|_| file.is_complete)?;
+        seal.keys.filter(|keys| keys.root == node)?;
+        let path = file.path(directory);
+        let origin = read_origin(&path).ok()??;
+        let mut parts = PartReader::open(&path).ok()?;
+        let status = loop {
+            match parts.next().ok()? {
+                Part::Link(link) if link.status() != Status::NONE => break link.status(),
+                _ => {}
+            }
+        };
+        let is_small = file.size <= EXCHANGE_MAX as u64;
+        let stored = if is_small { Some(fs::read(&path).ok()?.into()) } else { None };
+        let method = HttpRequest::of_origin(&origin)?.method;
+        Some(Self::new(&origin, method, status.0).with(stored))
+    }
+
     pub(super) fn with(self, stored: Option<Bytes>) -> Self {
         Self { stored: stored.filter(|stored| stored.len() <= EXCHANGE_MAX), ..self }
     }
@@ -78,6 +103,28 @@ impl Recent {
         while exchanges.len() > COUNT_MAX || bytes > BYTES_MAX {
             bytes -= exchanges.pop_front().map_or(bytes, |oldest| size(&oldest));
         }
+    }
+
+    /// Adds the latest proofs of `node` in `directory`, as the oldest exchanges. Returns the number of other
+    /// proofs there. Blocks.
+    #[doc(hidden)]
+    pub fn load(&self, directory: &Path, node: PublicKey) -> io::Result<usize> {
+        let files = ProofFile::list(directory)?;
+        let mut unlisted = files.len();
+        let mut exchanges = self.exchanges();
+        let mut bytes: usize = exchanges.iter().map(|it| size(it)).sum();
+        let latest = files.iter().rev().take(COUNT_MAX - exchanges.len());
+        for exchange in latest.filter_map(|file| Exchange::read(directory, file, node)) {
+            bytes += size(&exchange);
+            if bytes > BYTES_MAX {
+                break;
+            }
+            exchanges.push_front(Arc::new(exchange));
+            unlisted -= 1;
+        }
+        // File times are coarse.
+        exchanges.make_contiguous().sort_by_key(|it| it.time);
+        Ok(unlisted)
     }
 
     /// Returns all stored exchanges, newest first.

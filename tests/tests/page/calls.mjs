@@ -14,19 +14,21 @@ await call("DELETE", "/v1/orders/8");
 const page = await visit(link);
 const methods = async () => (await page.texts("#calls li .method")).join(" ");
 try {
-  await page.shows("4 calls", "#count");
-  assert.equal(await methods(), "DELETE GET GET POST");
+  await page.shows("5 calls. The door has 1 more", "#count");
+  assert.equal(await methods(), "DELETE GET GET POST PATCH");
   await page.shows("Channels", `nav a[href="#/channels"][hidden]`);
   assert.deepEqual(await page.texts("nav a:not([hidden])"), ["Calls", "Targets", "State", "Node"]);
   const statuses = await Promise.all(["good", "open", "bad"].map(tone => page.texts(`#calls .status.${tone}`)));
-  assert.deepEqual(statuses, [["204 No Content", "200 OK"], ["404 Not Found"], ["500 Internal Server Error"]]);
+  assert.deepEqual(statuses, [["204 No Content", "200 OK", "204 No Content"], ["404 Not Found"], ["500 Internal Server Error"]]);
   for (const duration of await page.texts(".took")) assert.match(duration, /^[\d.]+ (µs|ms|s)$/);
   for (const [filter, value, expected] of [
     ["#method", "GET", "GET GET"],
-    ["#status", "2", "DELETE POST"],
+    ["#status", "2", "DELETE POST PATCH"],
     ["#status", "unverified", ""],
     ["#search", "Orders 404", "GET"],
     ["#search", "onerror", "POST"],
+    ["#search", "zoë müller", "PATCH"],
+    ["#search", "zoe@example.com", "PATCH"],
   ]) {
     await page.set(filter, value);
     assert.equal(await methods(), expected, value);
@@ -34,7 +36,7 @@ try {
   }
   await page.assertSound();
 
-  await page.click("#calls li:last-child a");
+  await page.click("#calls li:nth-child(4) a");
   const json = `{\n  "note": "${MARKUP}"\n}`;
   assertHas(await page.shows("under a checkpoint of", "#call"), json, "This browser verified");
   assertHas(await page.shows("bytes of gzip", "#call .response"), json);
@@ -46,7 +48,7 @@ try {
   await page.set("#method", "DELETE");
   await page.set("#search", "orders");
   await page.reload();
-  await page.shows("1 of 4 calls", "#count");
+  await page.shows("1 of 5 calls", "#count");
   assert.equal(await page.run("document.querySelector('#search').value"), "orders");
   assertHas(await page.shows("under a checkpoint of", "#call"), "DELETE orders/v1/orders/8 → 204", "No body");
   const steps = await page.texts(".step small");

@@ -97,8 +97,8 @@ pub(crate) struct Door {
     /// CMTP_HOME]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Open a browser page that lists and verifies the calls that the node answered. Calls that the
-    /// door rejects or cannot deliver are only in its log.
+    /// Open a browser page that lists and verifies the latest calls that the node answered. Needs a
+    /// cmtp:// URL. Calls that the door rejects or cannot deliver are only in its log.
     #[arg(long)]
     open: bool,
     /// Limit reads to this pattern, such as 'orders/v1/**'; may be repeated. To call a registered name,
@@ -200,7 +200,7 @@ impl Door {
             let proofs = config.api.as_ref().map(|api| api.proofs.path().to_owned());
             let gateway = Gateway::new(channel.clone(), config);
             gateway.check_api().await.map_err(Failure::no_node)?;
-            if let Some(proofs) = proofs {
+            if let Some(proofs) = &proofs {
                 say!(
                     "cmtp: proofs are stored in {}",
                     terminal::printable(&proofs.display().to_string())
@@ -214,7 +214,11 @@ impl Door {
             listeners.announce(&url.authority())?;
             let _launcher = match socket.as_deref().filter(|_| self.open) {
                 Some(socket) => {
-                    Some(Page::open(&gateway, channel, &caller, url.authority(), socket).await?)
+                    let proofs = proofs.as_deref();
+                    Some(
+                        Page::open(&gateway, channel, &caller, url.authority(), socket, proofs)
+                            .await?,
+                    )
                 }
                 None => None,
             };

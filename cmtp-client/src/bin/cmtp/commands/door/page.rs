@@ -44,22 +44,30 @@ pub(super) struct Page {
     /// The page's URL.
     url: String,
     access: PageAccess,
+    /// The number of proofs from before the door's start that the page lacks.
+    unlisted: usize,
 }
 
 impl Page {
     /// Serves the page on a free loopback port until the program exits, and opens a browser.
+    /// It begins with the latest calls in the directory `proofs`.
     pub(super) async fn open(
         gateway: &Arc<Gateway>,
         channel: &Channel,
         caller: &Arc<Caller>,
         address: String,
         socket: &std::path::Path,
+        proofs: Option<&std::path::Path>,
     ) -> anyhow::Result<Launcher> {
+        let unlisted = match proofs.zip(channel.node().await) {
+            Some((proofs, node)) => gateway.recent().load(proofs, node).context("--open")?,
+            None => 0,
+        };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("--open")?;
         let url = format!("http://{}/", listener.local_addr().context("--open")?);
         let (gateway, channel, caller) = (Arc::clone(gateway), channel.clone(), Arc::clone(caller));
-        let page =
-            Arc::new(Self { gateway, channel, caller, address, url, access: PageAccess::new()? });
+        let access = PageAccess::new()?;
+        let page = Arc::new(Self { gateway, channel, caller, address, url, access, unlisted });
         let link = page.link()?;
         // Access needs a link from the terminal, so any user may connect.
         let (router, gateway) = (Arc::clone(&page).router(), Arc::clone(&page.gateway));
@@ -149,7 +157,7 @@ async fn calls(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Resp
         })
     });
     let listed: Vec<_> = listed.collect();
-    Ok(as_json(&json!({ "alarm": page.alarm().await, "calls": listed })))
+    Ok(as_json(&json!({ "alarm": page.alarm().await, "calls": listed, "unlisted": page.unlisted })))
 }
 
 async fn call(

@@ -23,6 +23,8 @@ import { make, moment, one, pill, place } from "./elements.js";
 /** The oldest comes first. @type {Map<string, Call>} */
 export const calls = new Map();
 let hasDropped = false;
+/** The number of stored proofs that the door did not load when it started. */
+let unlisted = 0;
 
 /** @param {string} id */
 const filter = id => /** @type {HTMLInputElement | HTMLSelectElement} */ (one(`#${id}`));
@@ -37,8 +39,14 @@ for (const id of FILTERS) {
   if (stored) filter(id).value = stored;
 }
 
-/** Updates the list. @param {Listed[]} latest The door's calls, newest first. */
-export async function update(latest) {
+/**
+ * Updates the list.
+ * @param {Listed[]} latest The door's calls, newest first.
+ * @param {number} others The number of further proofs.
+ */
+export async function update(latest, others) {
+  const hasChanged = others !== unlisted;
+  unlisted = others;
   const ids = new Set(latest.map(it => it.id)), dropped = [...calls.keys()].filter(id => !ids.has(id));
   const added = latest.filter(it => !calls.has(it.id)).reverse();
   for (let start = 0; start < added.length; start += VERIFIED_AT_ONCE) {
@@ -52,7 +60,7 @@ export async function update(latest) {
     calls.delete(id);
     hasDropped = true;
   }
-  if (dropped.length > 0) arrange();
+  if (hasChanged || dropped.length > 0) arrange();
 }
 
 /**
@@ -124,6 +132,7 @@ function arrange() {
   const total = `${calls.size} ${calls.size === 1 ? "call" : "calls"}`;
   one("#count").textContent = calls.size === 0 ? "Calls through this door appear here as they complete."
     : `${shown.size < calls.size ? `${shown.size} of ` : ""}${total}.${hasDropped ? " Older calls were dropped." : ""}`;
+  if (unlisted > 0) one("#count").append(` The door has ${unlisted} more, which cmtp proofs lists and searches.`);
 }
 
 /** @type {Record<string, { sign: string, text: string, tone: Tone }>} */

@@ -5,7 +5,7 @@
  * @typedef {object} Exchange
  * @property {"authentic" | "consistent"} verdict
  * @property {Uint8Array<ArrayBuffer>} file
- * @property {string} text The start of the response as text, decompressed and with its events joined.
+ * @property {string} text The path and the start of both bodies, as they are and decoded.
  * @property {string | null} id
  * @property {string} target
  * @property {Record<string, string>} fields The fields of a read of State.

@@ -83,7 +83,7 @@ function linkCode() {
 async function poll() {
   const latest = await (await ask("calls")).json();
   alarm(latest.alarm);
-  await update(latest.calls);
+  await update(latest.calls, latest.unlisted);
 }
 
 // The view of the node shows the error.
