@@ -56,6 +56,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 
 use bytes::BytesMut;
@@ -120,6 +121,8 @@ pub(crate) struct Journal {
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
     lock: Mutex<Option<File>>,
+    /// A number that changes after each erasure and each start. Expiry does not change it.
+    pub(crate) erasure_mark: AtomicU64,
 }
 
 /// An entry's index and its time, in microseconds since 1970.

@@ -21,7 +21,7 @@ const routes = `[[route]]\napi = "llm"\nto = "UPSTREAM"\npublic = ["llm.localhos
 const scene = await startScene(programs, { port, consolePort, config: `[https]\nrate = 10000\n${{ provider: issuer, agent: routes, pasted: routes }[scenario] ?? ""}` });
 const [acme, other] = ["acme", "other"].map(name => scene.cmtpd("api-key", "add", name, "--for", "orders"));
 const home = `http://127.0.0.1:${consolePort}/`;
-const user = await visit(["customer", "provider", "chart"].includes(scenario) ? home : scene.cmtpd("console"));
+const user = await visit(["customer", "provider", "chart", "outdated"].includes(scenario) ? home : scene.cmtpd("console"));
 
 async function checkView(name) {
   await user.run(`typeof axe === "object" || (() => { ${axe} })()`);
@@ -272,6 +272,7 @@ const scenarios = {
     assert.equal(await user.run("location.hash"), "#/llm?user=api_key%2Facme&since=2020-12-01&status=4xx");
     await user.shows("over a rate limit (429)", "#chart");
     scene.cmtpd("erase", "--user", "api_key/other", "--forget", "--yes");
+    await user.shows("Load again", "#end");
     await user.go("llm?text=tea");
     await user.shows("Erased and expired calls are never listed", "#notes");
   },
@@ -324,6 +325,67 @@ const scenarios = {
     await user.click("#account button");
     const shows = () => user.shows("Log in with the key").catch(error => (/navigated|context/.test(error.message) ? shows() : Promise.reject(error)));
     await shows();
+  },
+
+  async outdated() {
+    const erase = name => scene.cmtpd("erase", "--user", `api_key/${name}`, "--redact", "--yes");
+    const permit = (...more) => scene.cmtpd("policy", "allow", "console/orders", "--group", "api_key/desk", ...more);
+    const assertGone = async text => assert.ok(!(await user.run("document.body.innerHTML")).includes(text), text);
+    const erased = await scene.call(acme, "POST", "/v1/orders", { customer: "Jana" });
+    await scene.call(other, "GET", "/v1/orders/8");
+    await scene.call(scene.cmtpd("api-key", "add", "third", "--for", "orders"), "GET", "/v1/orders/9");
+    permit();
+    await user.send("Emulation.setDeviceMetricsOverride", { width: 1360, height: 860, deviceScaleFactor: 1, mobile: false });
+    await user.shows("Log in with the key");
+    await logIn(scene.cmtpd("api-key", "add", "clerk", "--for", "console", "--group", "desk"));
+    await user.shows("3 calls.", "#end");
+    await user.go("_other");
+    await user.shows("You can't see the calls in the tab Other targets", "#notice");
+
+    // Each Enter is one search, whether or not the text has changed.
+    await user.go("orders");
+    await user.shows("3 calls.", "#end");
+    const searches = [];
+    user.on("Network.requestWillBeSent", ({ request: { url } }) => /calls\?.*search=orders&/.test(url) && !url.includes("cursor=") && searches.push(url));
+    await user.send("Network.enable");
+    for (const count of [1, 2]) {
+      await search("orders");
+      await user.shows("3 calls.", "#end");
+      assert.equal(searches.length, count);
+    }
+
+    // The test keeps the news of the erasure from the page at first.
+    await user.click("#calls li:last-child a");
+    await user.shows("Jana", "#call");
+    const held = new Promise(resolve => user.on("Fetch.requestPaused", resolve));
+    await user.send("Fetch.enable", { patterns: [{ urlPattern: "*/session?*" }] });
+    await held;
+    erase("acme");
+    await user.click("#call .primary");
+    await user.shows("was erased", "#notice");
+    await user.send("Fetch.disable");
+    await user.shows("may have been erased", "#call");
+    for (const text of ["Jana", "acme", "Live"]) await assertGone(text);
+    assert.equal(searches.length, 2);
+    await user.click("#end button");
+    await user.shows("2 calls.", "#end");
+    await user.shows("was erased", "#call");
+    await search(erased["cmtp-proof"]);
+    await user.shows("A call with this ID was erased", "#end");
+
+    // A list that names nobody is loaded again.
+    await search("");
+    await user.shows("2 calls.", "#end");
+    erase("other");
+    await user.shows("1 call.", "#end");
+    await user.click("#calls li a");
+    await user.shows("shipped", "#call");
+    permit("--remove");
+    await user.shows("No policy lets", "#notice");
+    for (const text of ["shipped", "third", "/v1/orders/9"]) await assertGone(text);
+    permit();
+    await user.shows("shipped", "#call");
+    await user.assertSound();
   },
 
   async chart() {
@@ -382,6 +444,8 @@ const scenarios = {
     assert.ok((await user.shows("0xS:echo", "#calls li")).includes(did));
     await user.click("#calls li a");
     await user.shows("0 origin", "#call .card");
+    const [caller, , duration] = await user.texts("#call .meta dd");
+    assert.deepEqual([caller, duration], [did, (await user.texts("#calls .took"))[0]]);
     await checkView("layers");
 
     await user.click("#call .trace");

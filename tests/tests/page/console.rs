@@ -61,6 +61,11 @@ fn the_list_holds_still_under_the_pointer_and_opens_in_many_tabs() {
 }
 
 #[test]
+fn an_open_tab_drops_what_was_erased_or_forbidden() {
+    browse("outdated", reserve_port(), None);
+}
+
+#[test]
 fn a_permit_for_usage_shows_only_the_chart() {
     browse("chart", reserve_port(), None);
 }

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cmtp_codec::journal::Degree;
 
@@ -37,8 +38,12 @@ pub(crate) async fn move_and_destroy(
         journal.move_to_segment(last).await?;
     }
     let index = Arc::clone(index);
-    blocking(journal, move |journal| destroy_keys(journal, &index, &keyed, degree).map(|()| keyed))
-        .await?
+    let destroy = move |journal: &Journal| {
+        let destroyed = destroy_keys(journal, &index, &keyed, degree);
+        journal.erasure_mark.fetch_add(u64::from(!keyed.is_empty()), Ordering::Release);
+        destroyed.map(|()| keyed)
+    };
+    blocking(journal, destroy).await?
 }
 
 /// Runs `work` on a thread that may wait for the disk. A panic becomes an error.

@@ -41,7 +41,7 @@ pub(super) fn protect(headers: &mut HeaderMap, providers: &[ConsoleProvider]) {
     }
 }
 
-const FILES: [(&str, &str); 19] = [
+const FILES: [(&str, &str); 20] = [
     ("/", include_str!("page/page.html")),
     ("/article.css", cmtp_view::ARTICLE_STYLE),
     ("/style.css", include_str!("page/style.css")),
@@ -59,6 +59,7 @@ const FILES: [(&str, &str); 19] = [
     ("/pages.js", include_str!("page/pages.js")),
     ("/period.js", include_str!("page/period.js")),
     ("/row.js", include_str!("page/row.js")),
+    ("/session.js", include_str!("page/session.js")),
     ("/view.js", include_str!("page/view.js")),
     ("/vendor/oauth4webapi.js", include_str!("page/vendor/oauth4webapi.js")),
 ];

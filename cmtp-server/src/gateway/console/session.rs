@@ -1,8 +1,13 @@
 //! `GET /session`: the viewer, and the views that the page may offer them. It reveals no call, and so is no look.
+//!
+//! An open page repeats this request to notice an erasure, or the end of a permit.
+
+use std::sync::atomic::Ordering;
 
 use axum::http::request;
 use axum::response::Response;
 use cmtp_client::door::{Lapse, Problem};
+use cmtp_codec::Digest;
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_view::value;
 use serde_json::{Value, json};
@@ -42,9 +47,20 @@ impl Console {
             "user": viewer.user.id,
             "node": current.node.did().to_string(),
             "apis": apis,
+            "erasure_mark": erasure_mark(&current).to_string(),
             "exports": Vec::from_iter(formats.into_iter().filter_map(|(name, is_on)| is_on.then_some(name))),
         }))))
     }
+}
+
+/// Returns a value that is new whenever calls may have been erased. It does not reveal how many.
+fn erasure_mark(current: &Current) -> Digest {
+    // All nodes of a fleet must agree. Their roster's list changes when an erasure begins, and when it is done.
+    if let Some(roster) = current.node.fleet().and_then(|it| it.roster()) {
+        return Digest::of(&Vec::from_iter(roster.erasures.iter().flat_map(|it| it.0)));
+    }
+    let mark = current.node.pipeline().ledger.journal.erasure_mark.load(Ordering::Acquire);
+    Digest::of(&mark.to_be_bytes())
 }
 
 /// Returns the widest view of `tab` that `viewer` has, if they have any.

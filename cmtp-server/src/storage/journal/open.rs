@@ -10,6 +10,7 @@ use cmtp_journal::{Cause, DamagedFile, ReadError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::committer::Committer;
@@ -138,6 +139,7 @@ impl Journal {
             signing,
             dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
+            erasure_mark: clock::now().into(),
         };
         Ok((journal, writer, batches))
     }

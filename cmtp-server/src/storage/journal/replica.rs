@@ -12,6 +12,7 @@ use cmtp_codec::journal::{Base, Commit};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::clock;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::Epoch;
 use crate::storage::journal::base;
@@ -86,6 +87,7 @@ impl ReplicaJournal {
             dir: own.dir.clone(),
             signing: Arc::clone(&own.signing),
             lock: Mutex::default(),
+            erasure_mark: clock::now().into(),
         }
     }
 

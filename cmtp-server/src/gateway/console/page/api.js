@@ -21,7 +21,7 @@ import { make } from "./elements.js";
 
 /** @typedef {{ name: string, general: boolean, url: string | null, notices: string[] | null, source: string, base: string, views: string[], own: boolean, removed: boolean, since: string | null }} Api */
 /** @typedef {{ name: string, number: number, reason: string }} MissingNode */
-/** @typedef {{ user: string, node: string, apis: Api[], exports: string[] }} Session */
+/** @typedef {{ user: string, node: string, apis: Api[], exports: string[], erasure_mark: string }} Session */
 
 /** An error response of the node. */
 export class ApiError extends Error {

@@ -59,7 +59,11 @@ export async function showCall(api, { call, of: user, filters }, formats, signal
     }
     const proof = button("Download the proof", {}, "button primary");
     const { file } = detail;
-    if (file) proof.onclick = () => save(new Blob([Uint8Array.from(atob(file.base64), it => it.charCodeAt(0))]), file.name);
+    if (file) proof.onclick = () => whileBusy(proof, async () => {
+      // The node must still give out the proof. Its file may have a newer checkpoint than the one whose hash is shown.
+      await (await request(path, { user })).blob();
+      save(new Blob([Uint8Array.from(atob(file.base64), it => it.charCodeAt(0))]), file.name);
+    });
     const exports = make("details", { className: "menu" }, make("summary", { className: "button" }, "Export"),
       make("div", {}, ...EXPORTS.filter(([, format]) => formats.includes(format)).map(([label, format]) => button(label, { format }, "link"))));
     show(article, exports, proof);

@@ -94,10 +94,13 @@ export function size(bytes) {
   return `${(bytes / 1000 ** power).toFixed(power > 0 ? 1 : 0)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
 
-/** @param {number} milliseconds */
+/** Formats a duration as a call's page does, or a long one in minutes. @param {number} milliseconds */
 export function duration(milliseconds) {
-  if (milliseconds < 1000) return `${milliseconds.toFixed(milliseconds < 10 ? 1 : 0)} ms`;
-  return milliseconds < 120_000 ? `${(milliseconds / 1000).toFixed(1)} s` : `${Math.round(milliseconds / 60_000)} min`;
+  const micros = Math.round(milliseconds * 1000);
+  if (micros < 1000) return `${micros} µs`;
+  if (micros < 100_000) return `${(Math.floor(micros / 100) / 10).toFixed(1)} ms`;
+  if (milliseconds < 1000) return `${Math.floor(milliseconds)} ms`;
+  return milliseconds < 120_000 ? `${(Math.floor(milliseconds / 10) / 100).toFixed(2)} s` : `${Math.round(milliseconds / 60_000)} min`;
 }
 
 /** Formats a time as `5 Mar 2026`. @param {string | number} time */

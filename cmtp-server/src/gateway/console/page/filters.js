@@ -90,6 +90,11 @@ export function suggestUsers(seen) {
   one("#users").replaceChildren(...users.map(value => make("option", { value })));
 }
 
+export function forgetUsers() {
+  users = [];
+  one("#users").replaceChildren();
+}
+
 /** Reads the form, and shows each value as it was understood. */
 function validate() {
   one("#clear").hidden = false;

@@ -193,12 +193,19 @@ export class List {
     Object.assign(one("#waiting"), { hidden: this.waiting.size === 0, textContent: `↑ ${count(this.waiting.size, "new call")}` });
   }
 
+  hintForId() {
+    if (this.notes.erased > 0) return "A call with this ID was erased, or has expired.";
+    // Customers get no count of erased calls.
+    const causes = this.api.own ? "be outside the other filters, or may have been erased" : "be in another tab, or outside the other filters";
+    return `The call may ${causes}. A new call can take some seconds to appear.`;
+  }
+
   showTotal() {
     const { filters, notes } = this;
     if (this.calls.size > 0 && isLooks(this.api.name)) return showEnd(`${count(this.calls.size, "request")}. ${filters.text ? "Lists without these words may have shown the same calls." : "There are no older ones."}`);
     if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(filters) ? " that match" : ""}${notes.hasGaps ? ", among those that could be searched" : ""}.`);
     if (hasFilters(filters) || currentTrace() || notes.missing.size > 0) {
-      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.text ? WHOLE_WORDS : filters.id && "The call may be in another tab, or outside the other filters. A new call can take some seconds to appear.";
+      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.text ? WHOLE_WORDS : filters.id && this.hintForId();
       return showEnd(make("b", {}, notes.hasGaps ? "No match in the calls that could be searched" : "No call matches"), ...(hint ? [hint] : []));
     }
     if (this.api.removed) return showEnd(make("b", {}, "No calls"));

@@ -1,13 +1,14 @@
 // Logs in, and shows the view that the address names.
 
-import { credential, request } from "./api.js";
+import { credential } from "./api.js";
 import { showChart } from "./chart.js";
 import { showCall } from "./detail.js";
 import { showDownloads } from "./downloads.js";
-import { make, moment, one, showError, showNotice } from "./elements.js";
-import { fault, showFilters } from "./filters.js";
+import { link, make, moment, one, showError, showNotice } from "./elements.js";
+import { fault, forgetUsers, showFilters } from "./filters.js";
 import { List, clearList, markCurrent } from "./list.js";
 import { borrowLogin, finishLogin, logOut, showLogin } from "./login.js";
+import { readSession, watchSession } from "./session.js";
 import { ALL, OTHER, address, addressOfTab, currentTrace, currentView, isLooks } from "./view.js";
 
 /** @import { Api, Session } from "./api.js" */
@@ -29,10 +30,10 @@ class Part {
     load(this.controller.signal);
   }
 
+  /** Ends its requests. It stays empty until its key changes. */
   stop() {
     this.controller.abort();
     this.controller = new AbortController();
-    this.key = "";
   }
 }
 
@@ -43,37 +44,90 @@ let session;
 let refreshChart = () => {};
 
 // A link that is pasted into this tab changes only the fragment. Unlike `hashchange`, this event precedes any further click.
-addEventListener("popstate", () => (location.hash.startsWith("#code=") ? location.reload() : show(true)));
+addEventListener("popstate", () => {
+  if (location.hash.startsWith("#code=")) return location.reload();
+  // An error about one call must not seem to be about the next.
+  showNotice("");
+  show(true);
+});
 addEventListener("commit", () => show());
-// An error about one call must not seem to be about the next.
-addEventListener("popstate", () => showNotice(""), { capture: true });
+// Enter searches again. It may commit the form twice, so this precedes both times.
+one("#filters").addEventListener("keydown", ({ key, target }) => key === "Enter" && target instanceof HTMLInputElement && outdate());
 addEventListener("keydown", onKey);
 addEventListener("logout", event => leave().then(() => showError(/** @type {CustomEvent} */ (event).detail), showError));
 one("#account button").onclick = logOut;
 finishLogin().catch(showError).then(() => (credential.get() ? enter() : showLogin(enter).then(() => borrowLogin(enter)))).catch(showError);
 
 async function enter() {
-  session = /** @type {Session} */ (await (await request("/session")).json());
+  session = await readSession();
   one("#login").hidden = true;
   one("#account").hidden = false;
   one("#account bdi").textContent = session.user;
-  if (session.apis.length === 0) showNotice(`No policy lets ${session.user} see any calls. Ask the node's operator for access.`);
   show(true);
+  watchSession(session, { onErasure, onPermits });
 }
 
 /** Removes all that the last user has seen. */
 async function leave() {
   session = undefined;
-  for (const part of Object.values(parts)) part.stop();
-  clearList();
-  for (const selector of ["#apis", "#call", "#chart", "#users"]) one(selector).replaceChildren();
+  dropCalls();
+  one("#apis").replaceChildren();
   one("#console").hidden = one("#account").hidden = true;
   await showLogin(async () => location.reload());
 }
 
+/** Removes all that the page shows of calls. */
+function dropCalls() {
+  for (const part of Object.values(parts)) part.stop();
+  clearList();
+  forgetUsers();
+  for (const selector of ["#call", "#chart"]) one(selector).replaceChildren();
+}
+
+/** Makes the next `show` load all parts again. */
+function outdate() {
+  for (const part of Object.values(parts)) part.key = "";
+}
+
+/** @param {Session} latest */
+function onPermits(latest) {
+  session = latest;
+  dropCalls();
+  outdate();
+  showNotice("");
+  show(true);
+}
+
+function onErasure() {
+  const loadAgain = () => {
+    outdate();
+    show();
+  };
+  dropCalls();
+  const { call, filters: { text, id, user, path } } = currentView();
+  // The journal records each request, so it would again have the name that was just erased.
+  if (!(call || text || id || user || path)) return loadAgain();
+  for (const selector of ["#call", one("#calls").hidden ? "#chart" : "#end"]) {
+    one(selector).replaceChildren(make("p", { className: "absent" }, "Calls may have been erased since this was loaded. ", link("Load again", loadAgain)));
+  }
+}
+
+/** @param {string} notice The reason that there is no view. */
+function showNothing(notice) {
+  dropCalls();
+  outdate();
+  one("#console").hidden = true;
+  document.title = "CMTP console";
+  showNotice(notice);
+}
+
 /** @param {boolean} [isNewAddress] Whether the form must follow the address, and not the other way round. */
 function show(isNewAddress) {
-  if (!session?.apis.length) return;
+  if (!session) return;
+  if (session.apis.length === 0) {
+    showTabs([]);
+    return showNothing(`No policy lets ${session.user} see any calls. Ask the node's operator for access.`);
+  }
   if (!currentView().api) history.replaceState(null, "", `#/${session.apis[0].name}`);
   const name = currentView().api;
   const lists = session.apis.filter(it => !isLooks(it.name) && it.views.includes("calls"));
@@ -82,10 +136,10 @@ function show(isNewAddress) {
   const tabs = [...(joined.length > 1 ? [join(joined, ALL)] : []), ...session.apis, ...(traced.length > 0 ? [join(traced, name)] : [])];
   const api = tabs.find(it => it.name === name);
   const listed = currentTrace() ? traced : name === ALL ? joined : api ? [api] : [];
-  one("#console").hidden = !api;
   if (api && isNewAddress) showFilters(api, listed);
   showTabs(tabs);
-  if (!api) return showNotice(`You can't see the calls in the tab ${label(name)}.`);
+  if (!api) return showNothing(`You can't see the calls in the tab ${label(name)}.`);
+  one("#console").hidden = false;
   const view = currentView();
   showTitle(api, listed);
   showDownloads(api, session.user);
