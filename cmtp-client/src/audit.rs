@@ -8,8 +8,10 @@ mod archived;
 mod checkpoints;
 mod compare;
 mod decisions;
+mod end;
 mod error;
 mod export;
+mod history;
 mod http_log;
 mod indirect_targets;
 mod journal;
@@ -18,12 +20,15 @@ mod order;
 mod peer_rights;
 mod policy_sets;
 mod pruned;
+mod report;
 mod rows;
 pub mod search;
+mod settings;
 mod subjects;
 #[doc(hidden)]
 pub mod summary;
 mod text;
+mod verdict;
 mod workers;
 
 use std::fs::{self, File, TryLockError};
@@ -31,14 +36,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_base::text::format_duration;
-use cmtp_codec::audit::{Auditor, Check, Finding, Lookahead, Summary, Unchecked, What};
+use cmtp_codec::audit::{Auditor, Check, Finding, Lookahead, Unchecked, What};
 use cmtp_codec::journal::Commit;
-use cmtp_codec::log::{
-    Checkpoint, Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle,
-};
+use cmtp_codec::log::{Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle};
 use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
+use cmtp_view::Expectations;
 
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 #[doc(hidden)]
@@ -49,20 +52,26 @@ pub use crate::audit::compare::{
 pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
 pub use crate::audit::export::{Exported, export};
+use crate::audit::history::History;
+pub use crate::audit::history::SettingChange;
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::LogReader;
 pub use crate::audit::log::inclusion_proof;
 use crate::audit::order::WriteChecker;
+pub use crate::audit::report::{AuditReport, Caveat};
+use crate::audit::report::{Context, Listed};
 pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows, search_rows};
 pub use crate::audit::text::record_links;
+pub use crate::audit::verdict::{AuditVerdict, ReportCheck};
 use crate::audit::workers::{Batch, Workers};
 use crate::home::Home;
+use crate::trust::known_nodes::KnownNodes;
 
 /// Options for an [`Audit`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct AuditOptions {
-    /// The expected root key of the node.
+    /// The expected root key of the node. Without it, a node is trusted only if `home` knows no other.
     pub pin: Option<PublicKey>,
     /// The file with an archive's record keys.
     pub keys: Option<PathBuf>,
@@ -70,7 +79,7 @@ pub struct AuditOptions {
     pub log_only: bool,
     /// The witnesses that must have cosigned the checkpoint.
     pub policy: Option<Policy>,
-    /// The home directory with previously seen checkpoints, if any.
+    /// The home directory with the known nodes and previously seen checkpoints, if any.
     pub home: Option<Home>,
     /// The node's key list.
     pub key_list: Option<Arc<Verified<KeyList>>>,
@@ -85,8 +94,11 @@ pub struct AuditOptions {
     pub receipts: Vec<(String, Arc<Verified<Replay>>)>,
     /// The maximum age of the last entry. An older one is a finding.
     pub max_age: Option<Duration>,
-    /// The time from which no message should have expired, in microseconds since 1970.
+    /// The start of the period, in microseconds since 1970. The default is the longest recorded retention,
+    /// counted back from the last entry.
     pub retained_since: Option<u64>,
+    /// The number of erased calls that a `sound` period may have. The default is 1% of its calls, and at least 10.
+    pub erasures: Option<u64>,
 }
 
 impl AuditOptions {
@@ -97,11 +109,40 @@ impl AuditOptions {
         let mut keys = self.log_key.iter().chain(named);
         keys.any(|key| key.name() == checkpoint.untrusted().origin)
     }
+
+    fn context(&self, node: &PublicKey) -> Result<Context, AuditError> {
+        let mut expected = Expectations::default();
+        if let Some(home) = self.home.as_ref().filter(|_| self.pin.is_none()) {
+            let known = KnownNodes::load(home).and_then(|it| it.addresses());
+            expected.known_nodes = known.map_err(AuditError::KnownNodes)?;
+        }
+        Ok(Context {
+            is_node_trusted: self.pin.is_some() || expected.knows_only(node),
+            addresses: expected.known_nodes.remove(node).unwrap_or_default(),
+            erasures: self.erasures,
+            log_only: self.log_only,
+            ..Context::default()
+        })
+    }
 }
 
 /// An audit in progress.
 ///
 /// A clone made between two steps continues independently.
+///
+/// ```no_run
+/// use cmtp_client::audit::{Audit, AuditOptions};
+///
+/// # fn run(node: cmtp_client::PublicKey, now: u64) -> Result<(), cmtp_client::audit::AuditError> {
+/// let mut options = AuditOptions::default();
+/// options.pin = Some(node);
+/// options.keys = Some("archive.keys".into());
+/// let report = Audit::open("archive".as_ref(), &options)?.report(now)?;
+/// println!("{}{}", report.verdict().name(), report.exceptions());
+/// report.caveats().iter().for_each(|it| println!("{}", it.text));
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Audit {
     node: PublicKey,
@@ -115,7 +156,10 @@ pub struct Audit {
     decisions: Option<Decisions>,
     order: Option<WriteChecker>,
     max_age: Option<Duration>,
-    log_only: bool,
+    history: History,
+    listed: Listed,
+    context: Context,
+    is_log_trusted: bool,
     is_finished: bool,
 }
 
@@ -138,9 +182,6 @@ impl Audit {
             return Err(AuditError::OtherNode { expected, found: node });
         }
         let mut auditor = Auditor::new(node);
-        if options.pin.is_some() {
-            auditor = auditor.trusted();
-        }
         if !journal.has_keys() {
             auditor = auditor.without_record_keys();
         }
@@ -159,7 +200,9 @@ impl Audit {
         }
         let log =
             LogReader::in_folder(folder).map_or(LogSource::Checkpoint(None), LogSource::Tiles);
-        Self::start(auditor, node, Some(journal), log, options)
+        let mut audit = Self::start(auditor, node, Some(journal), log, options)?;
+        audit.context.has_private_keys = has_private_keys(folder);
+        Ok(audit)
     }
 
     /// Starts an audit of the entries, tiles and checkpoint served at `url`, such as
@@ -194,6 +237,10 @@ impl Audit {
         log: LogSource,
         options: &AuditOptions,
     ) -> Result<Self, AuditError> {
+        let mut context = options.context(&node)?;
+        if context.is_node_trusted {
+            auditor = auditor.trusted();
+        }
         for (name, replay) in &options.receipts {
             auditor.promise(name, replay);
         }
@@ -203,13 +250,10 @@ impl Audit {
         if options.decide && !options.log_only {
             auditor.runs(Check::Writes);
         }
-        let stored = match &options.home {
-            Some(home) => {
-                auditor.accept_losses(checkpoints::accepted_log(home, &node)?);
-                checkpoints::load(home, &node)?
-            }
-            None => Vec::new(),
-        };
+        let home = options.home.as_ref();
+        let accepted = home.map(|it| checkpoints::accepted(it, &node)).transpose()?.flatten();
+        auditor.accept_losses(accepted.map_or(0, |(number, _)| number));
+        let stored = home.map(|it| checkpoints::load(it, &node)).transpose()?.unwrap_or_default();
         let (checkpoint, log) = match log {
             LogSource::Tiles(log) => (log.checkpoint()?, Some(log)),
             LogSource::Checkpoint(checkpoint) => (checkpoint, None),
@@ -228,8 +272,11 @@ impl Audit {
             auditor.expect_retained_since(time);
         }
         let (log_key, policy) = (options.log_key.clone(), options.policy.clone());
-        let log_only = options.log_only;
         let decisions = options.decisions.clone();
+        let end = checkpoint.as_ref().map(|it| checkpoints::sort_key(it.untrusted()));
+        context.is_end_accepted = end.is_some() && end == accepted;
+        let is_log_trusted = checkpoint.as_ref().is_some_and(|it| options.trusts_log(it));
+        let history = History::new(decisions.iter().flat_map(Decisions::agreed).collect());
         let mut audit = Self {
             node,
             auditor,
@@ -241,7 +288,10 @@ impl Audit {
             decisions,
             order: options.decide.then(WriteChecker::default),
             max_age: options.max_age,
-            log_only,
+            history,
+            listed: Listed::default(),
+            context,
+            is_log_trusted,
             is_finished: false,
         };
         audit.begin_with_base()?;
@@ -289,7 +339,7 @@ impl Audit {
     ) -> Result<bool, AuditError> {
         while !self.is_finished {
             match self.check_in_parallel(&mut check)? {
-                Next::Commit(commit) if self.log_only => {
+                Next::Commit(commit) if self.context.log_only => {
                     let entries: Vec<_> =
                         commit.pieces.iter().map(|piece| piece.entry.to_bytes()).collect();
                     self.check_entries(&entries)?;
@@ -318,49 +368,16 @@ impl Audit {
 
     /// Takes the findings since the last call.
     pub fn findings(&mut self) -> Vec<Finding> {
-        self.auditor.findings()
+        let findings = self.auditor.findings();
+        self.listed.add_findings(&findings);
+        findings
     }
 
     /// Takes the completed writes that could not be checked since the last call.
     pub fn unchecked(&mut self) -> Vec<Unchecked> {
-        self.auditor.unchecked()
-    }
-
-    /// Completes the audit. `now` is in microseconds since 1970.
-    ///
-    /// # Errors
-    /// [`AuditError`] if a file can't be read.
-    pub fn finish(mut self, now: u64) -> Result<(Summary, Vec<Finding>), AuditError> {
-        self.load_tiles(self.auditor.next_index())?;
-        if let Some(archive) = self.journal.as_ref().and_then(Journal::archive) {
-            archive.each_statement(|statement| self.auditor.accept_erased(statement))?;
-            self.auditor.accept_erased_beyond_checkpoint();
-        }
-        if let Some(checkpoint) = &self.checkpoint {
-            // Use the last key list in the log, because the keys may have been rotated.
-            let origin = &checkpoint.untrusted().origin;
-            let named = self.policy.iter().flat_map(|policy| &policy.logs);
-            let mut keys: Vec<_> = self
-                .log_key
-                .iter()
-                .chain(named.filter(|key| key.name() == origin))
-                .cloned()
-                .collect();
-            if keys.is_empty() {
-                keys = self.auditor.keys().map_or(Vec::new(), |keys| keys.log_keys(origin));
-            }
-            check_checkpoint(&mut self.auditor, checkpoint, &keys, self.policy.as_ref());
-            check_log_number(&mut self.auditor, checkpoint.untrusted(), self.policy.as_ref());
-        } else if self.policy.as_ref().is_some_and(Policy::asks_for_witnesses)
-            // [AUD-3] Without commits, nothing else is signed.
-            || self.log_only && self.entries() > 0
-        {
-            self.auditor.find(Finding::of_log(What::Checkpoint("missing".to_owned())));
-        }
-        if let Some(max_age) = self.max_age.filter(|_| self.entries() > 0) {
-            check_age(&mut self.auditor, now, max_age);
-        }
-        Ok(self.auditor.finish(now))
+        let writes = self.auditor.unchecked();
+        self.listed.add_unchecked(&writes);
+        writes
     }
 
     /// Checks commits for as long as the keys stay the same. Returns what follows them, unchecked.
@@ -372,7 +389,7 @@ impl Audit {
         let next = loop {
             match self.journal.as_mut().map(Journal::read) {
                 Some(Ok(Next::Commit(commit)))
-                    if !self.log_only && !Lookahead::ends_at(&commit) =>
+                    if !self.context.log_only && !Lookahead::ends_at(&commit) =>
                 {
                     if let Some(batch) = workers.push(*commit, &self.auditor) {
                         self.check_batch(batch, check)?;
@@ -418,6 +435,7 @@ impl Audit {
     fn commit(&mut self, commit: &Commit) -> Result<(), AuditError> {
         let end = commit.first.saturating_add(commit.pieces.len() as u64);
         self.load_tiles(end.saturating_add(Tile::FULL as u64))?;
+        self.history.read(commit, &mut self.auditor);
         self.auditor.commit(commit);
         if let Some(order) = &mut self.order {
             order.check(commit, &mut self.auditor);
@@ -456,65 +474,6 @@ fn start_log(
     }
     if let Some(current) = current.map(SignedCheckpoint::untrusted) {
         auditor.log(checkpoints::sort_key(current).0, checkpoints::head(current));
-    }
-}
-
-/// [AUD-3] The checkpoint MUST be signed by the log, and by as many witnesses as the policy
-/// requires.
-fn check_checkpoint(
-    auditor: &mut Auditor,
-    checkpoint: &SignedCheckpoint,
-    keys: &[VerifierKey],
-    policy: Option<&Policy>,
-) {
-    let mut results = keys.iter().map(|key| checkpoint.verify(key).map(drop));
-    let fault = match results.next() {
-        None => Some("no log key of the node is known to verify it".to_owned()),
-        Some(first) => results.fold(first, Result::or).err().map(|error| error.to_string()),
-    };
-    let unsigned = match policy.map(|policy| policy.judge(checkpoint)) {
-        None => None,
-        Some(Err(error)) => Some(error.to_string()),
-        // [LOG-14] As in the verdict on a proof.
-        Some(Ok(cosigned)) if cosigned.is_quorum && !cosigned.is_log => {
-            Some(format!("the policy does not list its log, {}", checkpoint.untrusted().origin))
-        }
-        Some(Ok(cosigned)) if cosigned.is_quorum => None,
-        Some(Ok(cosigned)) => Some(format!(
-            "cosigned by {} of the policy's witnesses, which is not a quorum",
-            cosigned.witnesses.len()
-        )),
-    };
-    for fault in fault.into_iter().chain(unsigned) {
-        auditor.find(Finding::of_log(What::Checkpoint(fault)));
-    }
-}
-
-/// [AUD-25] The checkpoint MUST be of a log that the entries open, and of the last one if witnesses
-/// are required.
-fn check_log_number(auditor: &mut Auditor, checkpoint: &Checkpoint, policy: Option<&Policy>) {
-    let Some((_, number)) = parse_log_origin(&checkpoint.origin) else { return };
-    let last = auditor.log_number();
-    // A served log has no entry before its first bundle, so it may lack the one that declares a restore.
-    let has_restores = auditor.base().index == 0 || auditor.base().signed_by.is_some();
-    let fault = if number > last && has_restores && auditor.next_index() >= checkpoint.size {
-        format!("it is of log {number}, but no entry declares that restore")
-    } else if number < last && policy.is_some_and(Policy::asks_for_witnesses) {
-        format!("it is of log {number}, so no witness has cosigned the restore to log {last}")
-    } else {
-        return;
-    };
-    auditor.find(Finding::of_log(What::Checkpoint(fault)));
-}
-
-/// [AUD-29] The last entry MUST be within `max_age` of `now`. A future time would pass for long.
-fn check_age(auditor: &mut Auditor, now: u64, max_age: Duration) {
-    let age = Duration::from_micros(now.abs_diff(auditor.last_time()));
-    if age > max_age {
-        let side = if auditor.last_time() > now { "in the future" } else { "old" };
-        let age = format_duration(Duration::from_secs(age.as_secs()));
-        let text = format!("is {age} {side}, and the limit is {}", format_duration(max_age));
-        auditor.find(Finding::of_log(What::Stale(text)));
     }
 }
 

@@ -4,26 +4,29 @@
 //! affected index. It needs no cooperation from the node and performs no I/O.
 //!
 //! The log is not held in memory. The auditor stores only the tree's right edge, the open messages,
-//! one small record per erased message, and two bits per entry if messages have expired.
+//! one small record per erased message and per minute, and a few bits per entry if calls have gaps.
 //!
 //! Start with [`Auditor`].
 
 mod ahead;
+mod calls;
 mod changes;
 mod commits;
 mod entries;
 mod erased;
 mod finding;
+mod gaps;
 mod messages;
 mod peer_keys;
+mod period;
 mod preamble;
 mod pruned;
 mod receipts;
 mod report;
-mod retention;
 mod summary;
 mod tree;
 mod unchecked;
+mod withholding;
 
 use std::sync::Arc;
 
@@ -33,17 +36,21 @@ use cmtp_spec::KeyUse;
 pub use crate::audit::ahead::{Lookahead, VerifiedAhead};
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
+use crate::audit::gaps::Gaps;
+pub use crate::audit::gaps::{Calls, GapKind, RecordedSettings};
 use crate::audit::messages::Messages;
 use crate::audit::peer_keys::PeerKeys;
+pub use crate::audit::period::Period;
 pub use crate::audit::pruned::Pruned;
 use crate::audit::receipts::{CallerReceipts, End};
-pub use crate::audit::report::sign_report;
-pub use crate::audit::summary::{Check, Grades, Restore, Summary};
+pub use crate::audit::report::{SignedReport, read_report, sign_report};
+pub use crate::audit::summary::{Check, DestroyedCall, Grades, Restore, Summary};
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
 pub use crate::audit::unchecked::{
     Unchecked, UncheckedReason, UncheckedReceipt, UncheckedReceiptReason,
 };
+pub use crate::audit::withholding::Withholding;
 use crate::fleet::ErasedEntries;
 use crate::hash::Digest;
 use crate::journal::{Base, Expiry};
@@ -105,10 +112,9 @@ pub struct Auditor {
     erasing_since: u64,
     /// Entries that were due by this time must be in the input, in microseconds since 1970.
     archived_until: u64,
-    /// Messages from this time on should not have expired, in microseconds since 1970.
-    retained_since: u64,
-    /// The index of the first entry from that time on.
-    first_retained: Option<u64>,
+    gaps: Gaps,
+    /// The time of the last entry that can't be part of a restore, in microseconds since 1970.
+    last_own_time: u64,
 }
 
 impl Auditor {
@@ -141,8 +147,8 @@ impl Auditor {
             is_copy: false,
             erasing_since: u64::MAX,
             archived_until: 0,
-            retained_since: u64::MAX,
-            first_retained: None,
+            gaps: Gaps::default(),
+            last_own_time: 0,
         }
     }
 
@@ -213,7 +219,8 @@ impl Auditor {
     pub fn accept_erased_beyond_checkpoint(&mut self) {
         let size = self.tree.size();
         if size < self.next {
-            self.count_unrecorded_from(size);
+            let unrecorded = self.erased.finish().filter(|it| it.index >= Some(size));
+            self.summary.erasures_unrecorded += unrecorded.count() as u64;
             let pieces = vec![size..=self.next - 1];
             self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
         }
@@ -228,7 +235,8 @@ impl Auditor {
         let pieces = Vec::from_iter(pieces.map(|range| *range.start()..=last.min(*range.end())));
         self.summary.has_uncounted_erasures |=
             !pieces.is_empty() && !self.summary.checks.contains(&Check::Messages);
-        self.accept_expiry(Expiry { pieces, ..Expiry::default() });
+        pieces.iter().for_each(|range| self.gaps.add_removed(*range.end()));
+        self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
     }
 
     /// Returns the time of the last entry so far, in microseconds since 1970.
@@ -283,6 +291,12 @@ impl Auditor {
         self.summary.decisions_not_checked += not_evaluated;
     }
 
+    /// Records that the decision on the call that begins at `index` could not be re-evaluated.
+    pub fn skip_decision(&mut self, index: u64) {
+        self.summary.decisions_not_checked += 1;
+        self.gaps.add_unchecked(index);
+    }
+
     /// Counts contract writes that were executed again, and those that could not be.
     pub const fn executed(&mut self, executed: u64, not_executed: u64) {
         self.summary.executed += executed;
@@ -292,6 +306,7 @@ impl Auditor {
     /// [AUD-16] Records that the completed write at `index` could not be checked.
     pub fn skip(&mut self, index: u64, reason: UncheckedReason) {
         self.summary.writes_not_checked += 1;
+        self.gaps.add_unchecked(index);
         self.unchecked.push(Unchecked { index, reason });
     }
 
@@ -375,6 +390,10 @@ impl Auditor {
             self.receipts.apply_marks(keys);
         }
         self.findings.extend(self.receipts.finish(end, &mut self.summary));
+        self.count_gaps(now);
+        let is_destroyed =
+            |index, seal: &Digest| self.base.is_pruned(index) || self.erased.has(index, seal);
+        self.summary.destroyed_calls = self.receipts.destroyed(is_destroyed);
         // [AUD-4] The supplied key list MUST be the last one recorded in the log.
         if let (Some(given), Some((index, noted))) = (self.given_keys, self.logged_keys)
             && given != noted

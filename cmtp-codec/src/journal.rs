@@ -21,6 +21,7 @@ pub use crate::journal::base::{Base, KeptSegment};
 pub(crate) use crate::journal::commit::receipt;
 pub use crate::journal::commit::{ALIGN, Commit, PREFIX, body_length, framed};
 pub use crate::journal::erasure::{Degree, Erasure};
+pub(crate) use crate::journal::expiry::BitSet;
 pub use crate::journal::expiry::{Expired, Expiry};
 #[doc(hidden)]
 pub use crate::journal::index_ranges::IndexRanges;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{Home, OutputExt};
 
@@ -26,12 +26,16 @@ impl Verdict {
 
     /// Returns `INDEX KIND: TEXT` for each finding. There are none if the verdict is `sound`.
     ///
+    /// The audit has the machine's clock, so it also passes if a node's fake clock was ahead.
+    ///
     /// # Panics
     /// If the verdict contradicts the findings.
     pub fn findings(&self) -> Vec<String> {
         let line = |it: &Value| format!("{}: {}", place(it), it["text"].as_str().expect("a text"));
         let findings: Vec<_> = self.list("findings").map(line).collect();
-        assert_eq!(self.0["verdict"], if findings.is_empty() { "sound" } else { "invalid" });
+        let passed = if self.0["reasons"] == json!(["future"]) { "consistent" } else { "sound" };
+        let verdict = if findings.is_empty() { passed } else { "invalid" };
+        assert_eq!(self.0["verdict"], verdict, "{:#}", self.0);
         findings
     }
 

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod claims;
+mod gaps;
 mod search;
 
 use std::fs;
@@ -95,7 +96,8 @@ fn running_node_and_its_archive_are_sound() {
     drop(node);
 
     let (exit, view) = verify(&home, &[arg(&archive)]);
-    assert_eq!(exit, Some(0), "{view:#}");
+    assert_eq!((exit, &view["reasons"][0]), (Some(5), &Value::from("no-keys")), "{view:#}");
+    assert_eq!(verify(&home, &[arg(&archive), "--log-only"]).0, Some(0));
     assert_eq!(view["counts"]["messages"], Value::Null);
     assert!(view["counts"]["not-checked"].as_u64() >= Some(20), "{view:#}");
     let output = home.cmtp(["audit", "verify", arg(&archive)]);
@@ -105,7 +107,7 @@ fn running_node_and_its_archive_are_sound() {
     assert_eq!(exit, Some(0), "the node was called before, and so is known: {view:#}");
     assert!(view["counts"]["messages"].as_u64() >= Some(20), "{view:#}");
     let note = fs::read_to_string(&report).expect("a report");
-    assert!(note.starts_with("cmtp audit report v0\nnode did:key:"), "{note}");
+    assert!(note.starts_with("cmtp audit report v1\nnode did:key:"), "{note}");
     assert!(note.contains("\nverdict sound\nentries "), "{note}");
     assert!(note.contains(&format!("\n\n\u{2014} {} ", home.did)), "{note}");
 }
@@ -120,11 +122,11 @@ fn erased_entries_are_counted_and_verify() {
         node.cmtpd(&["erase", degree, index, "--yes"]).succeeded();
     }
     node.checkpoint();
-    // A caller's saved receipt still matches the entry.
+    // [AUD-27] A caller's saved receipt still matches the entry, but its call is gone.
     let data = arg(node.data()).to_owned();
     let (exit, view) = verify(&home, &[&data, "--receipt", arg(&saved[0])]);
     let count = |name: &str| view["counts"][name].as_u64();
-    assert_eq!((exit, count("receipts")), (Some(0), Some(1)), "{view:#}");
+    assert_eq!((exit, count("receipts")), (Some(5), Some(1)), "{view:#}");
     assert_eq!(
         (count("redacted"), count("forgotten"), count("not-checked")),
         (Some(1), Some(1), Some(1))

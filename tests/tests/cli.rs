@@ -264,7 +264,7 @@ fn evidence_commands_print_json() {
 
     let export = user.json(&format!("audit export {} archive", user.node.data().display()));
     assert!(export["logged"].as_u64().unwrap() > 0, "{export}");
-    user.json("audit verify archive");
+    user.json("audit verify archive --log-only");
     error(&user.run("audit accept"), 2);
     let accepted = user.json(&format!("audit accept {}", user.node.did));
     assert_eq!(accepted["node"], user.node.did);

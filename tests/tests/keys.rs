@@ -73,7 +73,11 @@ fn is_sound(node: &Node) {
     for folder in [data, archive] {
         // Use a new home each time. The node keeps running, so a checkpoint remembered from one
         // source would be missing in the other.
-        Home::new().cmtp(["audit", "verify", folder, "--pin", &node.did]).succeeded();
+        let audit = Home::new().cmtp(["audit", "verify", folder, "--pin", &node.did, "--json"]);
+        let audit = audit.json();
+        let reasons = if folder == archive { r#"["no-keys"]"# } else { "[]" };
+        assert_eq!(audit["reasons"].to_string(), reasons, "{audit:#}");
+        assert_eq!(audit["counts"]["findings"], 0, "{audit:#}");
     }
     node.read_by_peer();
 }

@@ -368,13 +368,15 @@ async fn audit_reevaluates_every_decision() {
     let decisions = view["counts"]["decisions"].as_u64().expect("a count");
     assert!(decisions >= least, "{view:#}");
     println!("{decisions} decisions were judged again");
-    // Policy sets can be supplied externally, one directory each. Unrelated sets don't help.
+    // [POL-20] Agreed sets have one directory each. The recorded set must be among them.
     let sets = tempfile::tempdir().expect("a folder");
     for name in ["old", "new"] {
         let set = sets.path().join(name);
         fs::create_dir(&set).expect("a folder");
         fs::write(set.join("a.cedar"), format!("// {name}\n{ALL}")).expect("a file");
     }
+    assert_eq!(scene.audit(sets.path().to_str().expect("a path is text")).0, Some(4));
+    cmtp_tests::copy(&scene.policies(), &sets.path().join("current"));
     let (exit, view) = scene.audit(sets.path().to_str().expect("a path is text"));
     assert_eq!(
         (exit, view["counts"]["decisions"].as_u64()),
@@ -531,7 +533,8 @@ fn audit_finds_decisions_that_contradict_the_policies() {
     ];
     let (folder, did) = left_behind(Some(&policies), &good);
     let (exit, view) = audit(folder.path(), &did, "journal");
-    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(5)), "{view:#}");
+    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(4), Some(5)), "{view:#}");
+    assert_eq!(view["first"]["kind"], "other-policies", "{view:#}");
     // The node's decision, and the kind and layer of the expected finding.
     let bad = [
         (read("0xS:0x001:color", ok, digest, Some("0xS:** reads")), "other-decision", 1),
@@ -565,7 +568,7 @@ fn audit_finds_decisions_that_contradict_the_policies() {
     let (folder, did) = left_behind(None, &[read("0xS:echo", ok, none, Some("0xS:**"))]);
     let (exit, view) = audit(folder.path(), &did, "journal");
     assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(1)), "{view:#}");
-    // A journal that records no set is evaluated against the supplied one.
+    // A journal that records no set is evaluated against the supplied one, but [POL-20] differs from it.
     let (folder, did) = left_behind(None, &good);
     assert_eq!(audit(folder.path(), &did, "journal").1["counts"]["decisions-not-checked"], 5);
     let given = tempfile::tempdir().expect("a folder");

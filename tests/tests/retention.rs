@@ -283,10 +283,8 @@ async fn an_audit_is_not_sound_for_a_period_in_which_a_message_has_expired() {
             let verdict = if first.is_some() { "consistent" } else { "sound" };
             assert_eq!(audit["verdict"], verdict, "{since:?}: {audit}");
             assert_eq!(&audit["expired"], first.map_or(&Value::Null, |row| &row["begin"]));
-            let says = |text| audit["caveats"].to_string().contains(text);
-            assert_eq!(says("after --since that have expired"), first.is_some(), "{audit}");
-            assert_eq!(says("erasures on request after --since: 1;"), !since.is_empty(), "{audit}");
-            assert!(!says("whether messages after --since"), "{audit}");
+            assert_eq!(audit["gaps"]["erased"]["count"], 1, "{audit}");
+            assert_eq!(audit["shortest_expiry_seconds"].as_u64().unwrap() / 3600, 6, "{audit}");
         }
     }
     let report = scene.home.file("report");
@@ -301,8 +299,17 @@ async fn an_audit_is_not_sound_for_a_period_in_which_a_message_has_expired() {
         assert_has(&fs::read_to_string(&report).unwrap(), &["\nsince 1", &lines]);
     }
     let keyless = ["audit", "verify", to, "--pin", &scene.node.did, "--since", "7h"];
-    let keyless = scene.clock.cmtp(&scene.home, &keyless).succeeded().out();
-    assert_has(&keyless, &["not checked: whether messages after --since have expired"]);
+    let keyless = scene.clock.cmtp(&scene.home, &keyless).exited(5).out();
+    assert_has(&keyless, &["an expiry does not count; pass the keys"]);
+
+    // A shorter retention hides nothing.
+    fs::write(scene.node.data().join("cmtpd.toml"), Scene::config("age = \"2h\"")).unwrap();
+    scene.node.restart();
+    scene.loses("third-call").await;
+    scene.stop();
+    let audit = scene.audit(scene.node.data(), &[]);
+    assert_eq!(audit["reasons"].to_string(), r#"["expired"]"#, "{audit}");
+    assert_has(&audit["changes"].to_string(), &[r#"retention.age = \"2h\" (was \"5h\")"#]);
 }
 
 #[tokio::test]

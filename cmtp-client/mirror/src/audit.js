@@ -25,7 +25,8 @@ export async function audit({ did, keyList, checkpoint, read, scratch }) {
     const env = { CMTP_HOME: home, NO_PROXY: "127.0.0.1", no_proxy: "127.0.0.1" };
     const command = new Cmtp(["audit", "verify", url, "--pin", did, "--key-list", keys], { env });
     const { code } = await command.output();
-    if (code === 0) return null;
+    // A log with a restore or many erasures is incomplete, but its mirror is still a true copy.
+    if (code === 0 || code === Exit.CONSISTENT) return null;
     const fault = describe(await command.failure()).replace(`${url}: `, "");
     if (code === Exit.INVALID) return fault;
     throw new Error(fault);

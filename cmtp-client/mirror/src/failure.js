@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** The exit codes, which have the same meaning as those of `cmtp`. */
-export const Exit = { USAGE: 2, INVALID: 4 };
+export const Exit = { USAGE: 2, INVALID: 4, CONSISTENT: 5 };
 
 /** An error that a retry cannot fix. */
 export class Fatal extends Error {

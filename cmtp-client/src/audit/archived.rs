@@ -111,9 +111,6 @@ impl Audit {
             return Err(AuditError::OtherNode { expected, found: node });
         }
         let mut auditor = Auditor::new(node);
-        if options.pin.is_some() {
-            auditor = auditor.trusted();
-        }
         // A running node is ahead of its archive.
         let state = archive.listed.as_ref().map(|it| it.state);
         if !matches!(state, Some(NodeState::Retired | NodeState::Lost)) {
@@ -145,7 +142,10 @@ impl Audit {
         if !archive.reads_keys() {
             auditor = auditor.without_record_keys();
         }
-        Self::start(auditor, node, Some(journal), LogSource::Checkpoint(checkpoint), options)
+        let log = LogSource::Checkpoint(checkpoint);
+        let mut audit = Self::start(auditor, node, Some(journal), log, options)?;
+        audit.context.state = state;
+        Ok(audit)
     }
 }
 

@@ -93,8 +93,8 @@ pub fn accept(home: &Home, node: &PublicKey) -> Result<Vec<(Checkpoint, PathBuf)
     Ok(accepted)
 }
 
-/// Records that an audit of the log with this checkpoint has reported lost entries, which [`accept`]
-/// then accepts.
+/// Records that an audit of the log with this checkpoint has reported a restore or a lost node, which
+/// [`accept`] then accepts.
 ///
 /// # Errors
 /// [`AuditError`] names the file.
@@ -110,10 +110,9 @@ pub fn keep_loss(
         .map_err(|source| AuditError::Io { path, source })
 }
 
-/// Returns the number of the newest log whose losses the user has accepted, or 0.
-pub(crate) fn accepted_log(home: &Home, node: &PublicKey) -> Result<u32, AuditError> {
-    let accepted = read(&restores_file(home, node, ACCEPTED))?;
-    Ok(accepted.map_or(0, |note| sort_key(note.untrusted()).0))
+/// Returns the log number and the size of the last checkpoint whose losses the user has accepted.
+pub(crate) fn accepted(home: &Home, node: &PublicKey) -> Result<Option<(u32, u64)>, AuditError> {
+    Ok(read(&restores_file(home, node, ACCEPTED))?.map(|note| sort_key(note.untrusted())))
 }
 
 /// [ARC-8] Returns the checkpoint that the last audit found in the node's archive in S3.

@@ -45,7 +45,7 @@ pub fn compare(
         return Err(AuditError::SameNode { node: a });
     }
     let has_records =
-        |it: &Audit| !it.log_only && it.journal.as_ref().is_some_and(Journal::has_keys);
+        |it: &Audit| !it.context.log_only && it.journal.as_ref().is_some_and(Journal::has_keys);
     if let Some(audit) = [&first, &second].into_iter().find(|it| !has_records(it)) {
         return Err(AuditError::NoRecords { folder: folder(audit) });
     }

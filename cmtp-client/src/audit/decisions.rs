@@ -41,8 +41,8 @@ impl Decisions {
         Self::default()
     }
 
-    /// Also uses the policy sets in a directory, which is either one set or has one set per
-    /// subdirectory.
+    /// Also requires that each set of the period is an agreed one. The directory is either one set, or has one
+    /// set per subdirectory.
     ///
     /// # Errors
     /// [`AuditError::Policies`] if a set can't be loaded.
@@ -68,6 +68,10 @@ impl Decisions {
             decisions.sets.give(policies);
         }
         Ok(decisions)
+    }
+
+    pub(super) fn agreed(&self) -> Vec<cmtp_codec::PolicyFiles> {
+        self.sets.given_files()
     }
 
     /// Checks a commit that the auditor has processed.
@@ -98,13 +102,13 @@ impl Decisions {
 
     fn message(&mut self, index: u64, piece: &Record, auditor: &mut Auditor) {
         if auditor.blames(index) {
-            return auditor.decided(0, 1);
+            return auditor.skip_decision(index);
         }
         let links =
             piece.hidden.content(&piece.entry.seal).and_then(|content| read_links(content, 0).ok());
         let Some(links) = links else {
             self.subjects.learn_unreadable(piece);
-            return auditor.decided(0, 1);
+            return auditor.skip_decision(index);
         };
         self.subjects.learn(&links);
         let (evaluation, admit) = if is_served(piece.entry.opcode, links.iter().map(Link::step)) {
@@ -117,10 +121,10 @@ impl Decisions {
         };
         match evaluation {
             Evaluation::NotApplicable => {}
-            Evaluation::Incomplete => auditor.decided(0, 1),
+            Evaluation::Incomplete => auditor.skip_decision(index),
             Evaluation::Unknown(what) => {
                 auditor.find(Finding { index: Some(index), layer: Some(admit), what });
-                auditor.decided(0, 1);
+                auditor.skip_decision(index);
             }
             Evaluation::Decision(found) => {
                 if let Some((layer, what)) = found {

@@ -11,6 +11,7 @@ use cmtp_policy::PolicyError;
 
 use crate::archive::ArchiveError;
 use crate::trust::known_logs::KnownLogsError;
+use crate::trust::known_nodes::KnownNodesError;
 
 /// An error that prevents auditing a journal, an archive or a log.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +58,9 @@ pub enum AuditError {
     /// The checkpoints stored by earlier calls can't be read.
     #[error(transparent)]
     Known(KnownLogsError),
+    /// The known nodes can't be read.
+    #[error(transparent)]
+    KnownNodes(KnownNodesError),
     /// The source is in S3.
     #[error(
         "this command needs a directory; only `cmtp audit verify`, `search` and `show` read S3"

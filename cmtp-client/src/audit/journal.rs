@@ -292,10 +292,10 @@ impl Journal {
                 gap.damage.add_to(&mut self.damage);
             }
             if reader.is_verbatim || is_export_short {
-                let what = if cause == Cause::NoEntry {
-                    What::NoEntry
-                } else {
-                    What::Files(cause.as_str())
+                let what = match cause {
+                    Cause::NoEntry => What::NoEntry,
+                    Cause::FewKeys => What::FewKeys,
+                    _ => What::Files(cause.as_str()),
                 };
                 return Ok(Next::Broken { index: gap.blamed, what, entries: gap.decoded });
             }

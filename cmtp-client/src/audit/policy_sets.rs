@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cmtp_codec::Digest;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::Record;
+use cmtp_codec::{Digest, PolicyFiles};
 use cmtp_policy::{Decider, Policies};
 use cmtp_spec::{SECOND, limits};
 
@@ -31,6 +31,12 @@ impl PolicySets {
     /// Adds a set that the auditor supplies.
     pub(crate) fn give(&mut self, policies: Policies) {
         self.given.insert(policies.digest(), Arc::new(Decider::new(policies)));
+    }
+
+    /// Returns the files of each set that the auditor has supplied.
+    pub(crate) fn given_files(&self) -> Vec<PolicyFiles> {
+        let listings = self.given.values().map(|it| it.policies().note());
+        listings.map(|it| PolicyFiles::from_listing(it).unwrap_or_default()).collect()
     }
 
     /// Records a `policy` entry. An unreadable or invalid set is reported when a message names it.

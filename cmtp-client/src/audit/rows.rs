@@ -1,9 +1,10 @@
 //! Search and display of journal entries.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use cmtp_codec::http::{Attribution, Door};
-use cmtp_codec::journal::{ApiKeyChange, NotedApiKey, Record};
+use cmtp_codec::journal::{ApiKeyChange, Degree, Erasure, Expiry, NotedApiKey, Record};
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_codec::{Entry, Link, PublicKey};
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
 use crate::audit::peer_rights::read_peers;
+use crate::audit::settings::Settings;
 use crate::audit::text::{RecordSearch, record_links};
 
 /// Search criteria for [`rows`]. An unset field matches every entry.
@@ -74,6 +76,11 @@ pub struct Row {
     pub team: Option<TeamChange>,
     /// The content of an `api-keys` entry.
     pub api_keys: Option<ApiKeyChange>,
+    /// The files that a `policy` entry changes, or the settings for retention and withholding that a `config` entry
+    /// changes.
+    pub changes: Vec<String>,
+    /// The entries whose keys a `redacted`, `forgotten` or `expired` entry destroys.
+    pub destroys: Vec<RangeInclusive<u64>>,
 }
 
 /// A change to the node's team.
@@ -132,6 +139,7 @@ pub fn search_rows(
     let mut requests: BTreeMap<u64, Origin> = BTreeMap::new();
     let mut search = filter.text.as_deref().map(RecordSearch::new);
     let (mut team, mut peers) = (Team::default(), PeerList::default());
+    let mut settings = Settings::default();
     loop {
         let commit = match journal.read()? {
             Next::Commit(commit) => commit,
@@ -155,6 +163,7 @@ pub fn search_rows(
                 TeamChange { name: team.name(&key).map(str::to_owned), entry }
             });
             team.read(index, piece);
+            let changes = settings.read(piece).unwrap_or_default();
             if entry.entry_type == EntryType::PEERS {
                 peers = read_peers(piece).unwrap_or_default();
             }
@@ -196,6 +205,8 @@ pub fn search_rows(
                     peer_name,
                     team: change,
                     api_keys: ApiKeyChange::read(piece),
+                    changes,
+                    destroys: destroyed_by(index, piece),
                 })?;
             }
         }
@@ -253,6 +264,10 @@ impl Row {
         let target = self.target.as_deref().map(value::printable);
         let target = target.or_else(|| self.team.as_ref().map(TeamChange::text));
         let target = target.or_else(|| self.api_keys.as_ref().map(api_keys_text));
+        let target = target.or_else(|| {
+            (!self.changes.is_empty()).then(|| value::printable(&self.changes.join(", ")))
+        });
+        let target = target.or_else(|| destroys_text(&self.destroys));
         // Fall back to the opcode if the target is unreadable.
         let target = target
             .unwrap_or_else(|| if opcode.0 == 0 { String::new() } else { opcode.to_string() });
@@ -296,6 +311,13 @@ impl Row {
         if let Some(ApiKeyChange { api, keys, removed, .. }) = &self.api_keys {
             row["api_keys"] = json!({ "api": api, "keys": keys, "removed": removed });
         }
+        if !self.changes.is_empty() {
+            row["changes"] = json!(self.changes);
+        }
+        if !self.destroys.is_empty() {
+            row["destroys"] =
+                self.destroys.iter().map(|it| json!([it.start(), it.end()])).collect();
+        }
         row
     }
 }
@@ -330,6 +352,29 @@ fn api_keys_text(change: &ApiKeyChange) -> String {
     let others = change.removed.len() + change.keys.len() - parts.len();
     parts.extend((others > 0).then(|| format!("and {others} more")));
     value::printable(&format!("{}: {}", change.api, parts.join(", ")))
+}
+
+fn destroyed_by(index: u64, record: &Record) -> Vec<RangeInclusive<u64>> {
+    match Degree::of(record.entry.entry_type).and_then(|_| Erasure::read(record)) {
+        Some(erasure) => erasure.pieces.into_iter().map(|it| it..=it).collect(),
+        None => Expiry::read(index, record).unwrap_or_default().pieces,
+    }
+}
+
+/// Describes the first of the entries that a note destroys, if there are any.
+fn destroys_text(ranges: &[RangeInclusive<u64>]) -> Option<String> {
+    let text = |it: &RangeInclusive<u64>| match it.start() == it.end() {
+        true => it.start().to_string(),
+        false => format!("{}-{}", it.start(), it.end()),
+    };
+    let noun = match ranges {
+        [] => return None,
+        [only] if only.start() == only.end() => "entry",
+        _ => "entries",
+    };
+    let mut parts = Vec::from_iter(ranges.iter().take(RANGES_SHOWN).map(text));
+    parts.extend((ranges.len() > RANGES_SHOWN).then(|| "and more".to_owned()));
+    Some(format!("{noun} {}", parts.join(", ")))
 }
 
 fn abbreviated(key: PublicKey) -> String {
@@ -376,3 +421,5 @@ const CALLER_WIDTH: usize = 12;
 const KEY_ID_WIDTH: usize = 8;
 /// Number of API keys in a line. The JSON has all.
 const KEYS_SHOWN: usize = 4;
+/// Number of ranges of destroyed entries in a line. The JSON has all.
+const RANGES_SHOWN: usize = 4;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse};
 
 use crate::audit::finding::{Finding, What};
-use crate::audit::messages::{LoggedRecord, SealContext};
+use crate::audit::messages::{LoggedRecord, SealContext, Tally};
 use crate::audit::{Auditor, Check, Lookahead, changes};
 use crate::hash::Digest;
 use crate::journal::{Commit, EncryptionKeys, Expiry, Record, noted_list, receipt};
@@ -154,6 +154,7 @@ impl Auditor {
             if self.reads_records {
                 self.summary.forgotten += ends;
                 self.erased.add_keyless(logged.index);
+                self.gaps.add_destroyed(logged.index, logged.record);
             }
             return;
         }
@@ -167,8 +168,8 @@ impl Auditor {
             reads_records: self.reads_records,
         };
         let sound = self.ahead.take_message(logged.index);
-        let findings =
-            self.messages.push(logged, sealer, sound, &mut self.erased, &mut self.summary);
+        let Self { erased, gaps, summary, .. } = self;
+        let findings = self.messages.push(logged, sealer, sound, Tally { erased, gaps, summary });
         self.findings.extend(findings);
     }
 
@@ -176,7 +177,7 @@ impl Auditor {
     fn check_note(&mut self, index: u64, record: &Record) {
         let entry = &record.entry;
         if !self.reads_records {
-            return self.erased.count_unread(entry, &mut self.summary);
+            return self.count_unread(index, entry);
         }
         // [AUD-4] [ERA-8] Notes (configuration, revocations, erasures) must not be erased.
         let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
@@ -207,7 +208,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::BadKeyList));
         } else if entry.entry_type == EntryType::EXPIRED {
             match Expiry::read(index, record) {
-                Some(expiry) => self.accept_expiry(expiry),
+                Some(expiry) => self.accept_expiry(index, expiry),
                 None => self.findings.push(Finding::at(index, What::BadExpiry)),
             }
         } else if entry.entry_type == EntryType::PEER_KEYS {

@@ -27,8 +27,15 @@ impl Auditor {
             self.summary.not_checked += u64::from(entry.is_of_message() && entry.ends_message());
             // With record keys, these are the last entries of a damaged journal.
             if !self.summary.checks.contains(&Check::Messages) {
-                self.erased.count_unread(&entry, &mut self.summary);
+                self.count_unread(self.next - 1, &entry);
             }
+        }
+    }
+
+    /// [AUD-28] Counts an erasure by its entry alone, in an audit that cannot see destroyed keys.
+    pub(super) fn count_unread(&mut self, index: u64, entry: &Entry) {
+        if self.erased.count_unread(entry, &mut self.summary) {
+            self.gaps.add_erased(index);
         }
     }
 
@@ -54,6 +61,8 @@ impl Auditor {
             index: self.next,
             log: number,
             time: entry.time,
+            backup_time: self.last_own_time,
+            is_accepted: number <= self.accepted_log,
             lost,
             is_read: content.is_some(),
         });
@@ -85,6 +94,11 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::TimeWentBack));
         }
         self.last_time = self.last_time.max(entry.time);
+        // [AUD-26] A restore may write these before its `opened` entry.
+        if !matches!(entry.entry_type, EntryType::KEYS | EntryType::REDACTED | EntryType::FORGOTTEN)
+        {
+            self.last_own_time = self.last_time;
+        }
         self.follow_period(index, entry);
         self.date_pruned(index);
         // [AUD-1] The log MUST start with an `opened` entry that has the digest of its origin.

@@ -61,8 +61,16 @@ impl Erased {
         self.expired.note(expiry);
     }
 
-    /// [AUD-28] Counts an erasure by its entry alone, in an audit that cannot see destroyed keys.
-    pub(crate) fn count_unread(&mut self, entry: &Entry, summary: &mut Summary) {
+    /// Returns whether the message that ends at `index` with the hash `seal` is known to lack a key.
+    pub(crate) fn has(&self, index: u64, seal: &Digest) -> bool {
+        self.messages.contains_key(seal)
+            || self.noted.contains_key(seal)
+            || self.expired.is_emptied(index)
+    }
+
+    /// Counts an erasure by its entry alone. Returns whether it is the first of its message.
+    pub(crate) fn count_unread(&mut self, entry: &Entry, summary: &mut Summary) -> bool {
+        let known = self.noted.len();
         match entry.entry_type {
             EntryType::EXPIRED => summary.has_uncounted_erasures = true,
             EntryType::REDACTED if !self.noted.contains_key(&entry.seal) => {
@@ -76,6 +84,7 @@ impl Erased {
             }
             _ => {}
         }
+        self.noted.len() > known
     }
 
     /// Processes a `redacted` or `forgotten` entry.

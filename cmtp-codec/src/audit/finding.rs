@@ -50,6 +50,9 @@ pub enum What {
     /// The journal files are damaged or inconsistent.
     #[error("journal files: {0}")]
     Files(&'static str),
+    /// The file of record keys ends early.
+    #[error("journal files: the keys end before the records")]
+    FewKeys,
     /// The bytes do not decode as an entry.
     #[error("the entry is malformed")]
     NoEntry,
@@ -299,6 +302,9 @@ pub enum What {
          {0}"
     )]
     UnknownPolicies(Digest),
+    /// A policy set of the period is none of the agreed ones. The text names the files that differ.
+    #[error("these policies are not the agreed ones: {0}")]
+    OtherPolicies(String),
     /// The request was decided under a policy set that the journal had replaced.
     #[error("the request was decided under the policies {0}, which had been replaced")]
     ReplacedPolicies(Digest),
@@ -323,7 +329,7 @@ impl What {
     /// Returns a stable, machine-readable name.
     pub const fn kind(&self) -> &'static str {
         match self {
-            Self::Files(_) | Self::Part(_) => "files",
+            Self::Files(_) | Self::FewKeys | Self::Part(_) => "files",
             Self::NoEntry => "no-entry",
             Self::TimeWentBack => "time-went-back",
             Self::OtherTime => "other-time",
@@ -375,6 +381,7 @@ impl What {
             Self::OtherExecution(_) => "other-execution",
             Self::RepeatedCall { .. } => "repeated-call",
             Self::UnknownPolicies(_) => "unknown-policies",
+            Self::OtherPolicies(_) => "other-policies",
             Self::ReplacedPolicies(_) => "replaced-policies",
             Self::NoPolicies => "no-policies",
             Self::Checkpoint(_) => "checkpoint",

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cmtp_spec::{EntryType, Opcode, SECOND, Step, limits};
 
+use crate::audit::calls::CallFacts;
 use crate::audit::changes;
 use crate::audit::erased::Erased;
 use crate::audit::finding::{Finding, What};
+use crate::audit::gaps::Gaps;
 use crate::audit::peer_keys::PeerKeys;
 use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
@@ -46,8 +48,9 @@ struct OpenMessage {
 }
 
 /// What the summary counts of a message without findings.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SoundMessage {
+    facts: CallFacts,
     grades: Grades,
     signer: Option<OtherSigner>,
     is_signed_by_forwarder: bool,
@@ -56,6 +59,7 @@ pub(crate) struct SoundMessage {
 #[derive(Clone, Debug)]
 struct MessageCheck {
     verifier: Verifier,
+    facts: CallFacts,
     grades: Grades,
     /// The signer of the origin, unless it is known to be the caller.
     signer: Option<OtherSigner>,
@@ -100,6 +104,13 @@ pub(crate) struct SealContext<'a> {
     pub(crate) reads_records: bool,
 }
 
+/// The results that the messages add to.
+pub(crate) struct Tally<'a> {
+    pub(crate) erased: &'a mut Erased,
+    pub(crate) gaps: &'a mut Gaps,
+    pub(crate) summary: &'a mut Summary,
+}
+
 /// A record with its log index and receipt (R0).
 pub(crate) struct LoggedRecord<'a> {
     pub(crate) index: u64,
@@ -118,8 +129,7 @@ impl Messages {
         logged: &LoggedRecord<'_>,
         context: SealContext<'_>,
         sound: Option<SoundMessage>,
-        erased: &mut Erased,
-        summary: &mut Summary,
+        tally: Tally<'_>,
     ) -> Vec<Finding> {
         let (index, entry, begin) = (logged.index, &logged.record.entry, logged.record.begin);
         let mut open = match self.open.remove(&begin) {
@@ -136,15 +146,20 @@ impl Messages {
             let was_counted = open.skew().is_some();
             findings.extend(open.read(logged, context));
             if let Some(skew) = open.skew().filter(|_| !was_counted) {
-                summary.clock_behind += 1;
-                summary.first_skew.get_or_insert_with(|| skew.clone());
+                tally.summary.clock_behind += 1;
+                tally.summary.first_skew.get_or_insert_with(|| skew.clone());
+            }
+            if open.content_erased || open.cores_erased {
+                tally.gaps.add_destroyed(index, logged.record);
+            } else if let Some(facts) = open.facts().filter(|_| begin == index) {
+                tally.gaps.begin(index, entry.time, facts);
             }
         }
         if !entry.ends_message() {
             self.open.insert(begin, open);
             return findings;
         }
-        let ended = open.end(logged, context, erased, summary);
+        let ended = open.end(logged, context, tally);
         findings.extend(ended);
         findings
     }
@@ -199,6 +214,7 @@ impl OpenMessage {
         };
         let check = || MessageCheck {
             verifier: verifier(),
+            facts: CallFacts::default(),
             grades: Grades::default(),
             signer: None,
             is_signed_by_forwarder: false,
@@ -214,6 +230,10 @@ impl OpenMessage {
             check: (context.reads_records && sound.is_none()).then(check),
             sound,
         }
+    }
+
+    fn facts(&self) -> Option<&CallFacts> {
+        self.check.as_ref().map(|it| &it.facts).or(self.sound.as_ref().map(|it| &it.facts))
     }
 
     fn skew(&self) -> Option<&Finding> {
@@ -259,8 +279,7 @@ impl OpenMessage {
         self,
         logged: &LoggedRecord<'_>,
         context: SealContext<'_>,
-        erased: &mut Erased,
-        summary: &mut Summary,
+        Tally { erased, gaps, summary }: Tally<'_>,
     ) -> Option<Finding> {
         if self.content_erased || self.cores_erased {
             erased.add(logged.index, logged.record, self.cores_erased);
@@ -273,12 +292,16 @@ impl OpenMessage {
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        result.map(|sound| sound.count(summary)).err()
+        if let Ok(sound) = &result {
+            sound.count(summary);
+            gaps.end(logged.record, &sound.facts);
+        }
+        result.err()
     }
 }
 
 impl SoundMessage {
-    fn count(self, summary: &mut Summary) {
+    fn count(&self, summary: &mut Summary) {
         summary.messages += 1;
         match self.signer {
             Some(OtherSigner::Door) => summary.signed_by_door += 1,
@@ -311,7 +334,9 @@ impl MessageCheck {
         let foreign_key = is_served.then(|| context.peer_keys.check(index, &links)).flatten();
         if before == 0 {
             self.signer = OtherSigner::of(&links, context.is_trusted);
+            self.facts.begin(&links, is_served);
         }
+        links.iter().for_each(|link| self.facts.push(link));
         let is_from_door = matches!(self.signer, Some(OtherSigner::Door | OtherSigner::Node));
         let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (offset, link) in links.into_iter().enumerate() {
@@ -369,7 +394,7 @@ impl MessageCheck {
         context: SealContext<'_>,
     ) -> Result<SoundMessage, Finding> {
         let index = logged.index;
-        let Self { grades, signer, is_signed_by_forwarder, .. } = self;
+        let Self { facts, grades, signer, is_signed_by_forwarder, .. } = self;
         let judgement = self
             .verifier
             .seal(seal(logged, context))
@@ -385,7 +410,7 @@ impl MessageCheck {
             let what = What::Process(deviation.clone());
             return Err(Finding { index: Some(index), layer, what });
         }
-        Ok(SoundMessage { grades, signer, is_signed_by_forwarder })
+        Ok(SoundMessage { facts, grades, signer, is_signed_by_forwarder })
     }
 }
 

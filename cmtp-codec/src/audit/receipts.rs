@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use cmtp_spec::SECOND;
 
 use crate::audit::finding::{Finding, What};
-use crate::audit::summary::Summary;
+use crate::audit::summary::{DestroyedCall, Summary};
 use crate::audit::unchecked::{UncheckedReceipt, UncheckedReceiptReason};
 use crate::hash::Digest;
 use crate::key::PublicKey;
@@ -44,7 +44,8 @@ struct CallerReceipt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Match {
     Unseen,
-    Found,
+    /// The log has its leaf at this index.
+    Found(u64),
     /// The same log has another entry at the index.
     Differs,
     /// A restore has given the index to another entry.
@@ -129,7 +130,7 @@ impl CallerReceipts {
             let Some(receipt) = self.all.get_mut(position) else { continue };
             // [AUD-10] The leaf must match. Loss in a restore is an omission, not a split view.
             receipt.state = if receipt.leaf == Some(leaf) {
-                Match::Found
+                Match::Found(index)
             } else if receipt.log_number < Some(log_number) {
                 Match::Lost
             } else {
@@ -179,6 +180,23 @@ impl CallerReceipts {
         findings
     }
 
+    /// [AUD-27] Returns the found messages for whose last entry and seal `is_destroyed` holds.
+    pub(crate) fn destroyed(
+        &self,
+        is_destroyed: impl Fn(u64, &Digest) -> bool,
+    ) -> Vec<DestroyedCall> {
+        let call = |it: &CallerReceipt| {
+            let Match::Found(index) = it.state else { return None };
+            let time = it.seal.receipt.as_ref()?.statement.time;
+            is_destroyed(index, &it.seal.hash).then(|| DestroyedCall {
+                name: it.name.clone(),
+                index,
+                time,
+            })
+        };
+        self.all.iter().filter(|it| it.is_last).filter_map(call).collect()
+    }
+
     /// [AUD-11] Reports receipts that attest different entries at the same index of one log.
     fn equivocations(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
@@ -213,7 +231,7 @@ impl CallerReceipt {
     }
 
     fn result(&self, end: End) -> ReceiptResult {
-        if self.state == Match::Found {
+        if matches!(self.state, Match::Found(_)) {
             return ReceiptResult::Found;
         }
         if self.is_stolen {

@@ -1,9 +1,12 @@
 //! Audit statistics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use crate::audit::finding::Finding;
+use crate::audit::gaps::{Calls, GapKind};
+use crate::audit::period::Period;
 use crate::audit::pruned::Pruned;
 use crate::audit::unchecked::UncheckedReceipt;
 use crate::hash::Digest;
@@ -82,6 +85,8 @@ pub struct Summary {
     pub receipts_without_index: u64,
     /// The messages of those two counts.
     pub unchecked_receipts: Vec<UncheckedReceipt>,
+    /// The calls that the journal no longer has, although their receipts match its entries.
+    pub destroyed_calls: Vec<DestroyedCall>,
     /// Number of findings.
     pub findings: u64,
     /// The log's known size if the audited copy is shorter, otherwise 0.
@@ -94,11 +99,26 @@ pub struct Summary {
     pub restores: Vec<Restore>,
     /// The period that was not checked, if the node has pruned its journal. `entries` includes it.
     pub pruned: Option<Pruned>,
-    /// The first entry of the retention period that has expired, or that a fleet has removed. See
-    /// [`Auditor::expect_retained_since`](super::Auditor::expect_retained_since).
-    pub expired_early: Option<u64>,
-    /// The entries of that period that record an erasure.
-    pub erasures_in_period: u64,
+    /// The period whose calls must still be in the journal.
+    pub period: Period,
+    /// The calls of the period that were not read whole.
+    pub gaps: BTreeMap<GapKind, Calls>,
+    /// The shortest age at which a call has expired during the period, to the minute.
+    pub shortest_expiry: Option<Duration>,
+    /// The calls of the period whose token is from no recorded login, but from `cmtpd grant`.
+    pub granted: Calls,
+}
+
+/// A caller's message that is erased, expired or pruned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DestroyedCall {
+    /// The name that was passed to [`Auditor::promise`](super::Auditor::promise).
+    pub name: String,
+    /// The index of its last entry.
+    pub index: u64,
+    /// The time of its receipt, in microseconds since 1970.
+    pub time: u64,
 }
 
 /// The start of a new log, by which a node declares a restore from a backup.
@@ -111,6 +131,10 @@ pub struct Restore {
     pub log: u32,
     /// Time of the entry, in microseconds since 1970.
     pub time: u64,
+    /// Time of the backup's last entry. Any calls between the two times are missing.
+    pub backup_time: u64,
+    /// Whether the user has accepted it.
+    pub is_accepted: bool,
     /// The known size of an earlier log if some of its entries are missing here, otherwise 0.
     pub lost: u64,
     /// Whether the checkpoint that the entry cites was read. If not, `lost` has only the losses

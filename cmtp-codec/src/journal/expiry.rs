@@ -131,6 +131,10 @@ impl Expired {
         is_pruned
     }
 
+    pub(crate) fn is_emptied(&self, index: u64) -> bool {
+        self.emptied.contains(index)
+    }
+
     /// Returns whether a note records that both keys of this entry are destroyed.
     pub fn is_noted(&self, index: u64) -> bool {
         self.noted.contains(index) || self.long_ranges.contains(index)
@@ -138,27 +142,27 @@ impl Expired {
 
     /// Returns the last entry of each emptied message that no note accounts for.
     pub fn unnoted(&self) -> impl Iterator<Item = u64> {
-        self.emptied.iter().filter(|&index| !self.is_noted(index))
+        self.emptied.iter_from(0).filter(|&index| !self.is_noted(index))
     }
 }
 
 /// A set of entry indexes. It takes no memory for the pruned part of a journal.
 #[derive(Clone, Debug, Default)]
-struct BitSet(BTreeMap<u64, [u64; WORDS]>);
+pub(crate) struct BitSet(BTreeMap<u64, [u64; WORDS]>);
 
 impl BitSet {
-    fn insert(&mut self, index: u64) {
+    pub(crate) fn insert(&mut self, index: u64) {
         self.0.entry(index / BLOCK).or_default()[word(index)] |= 1 << (index % WORD);
     }
 
-    fn contains(&self, index: u64) -> bool {
+    pub(crate) fn contains(&self, index: u64) -> bool {
         self.0.get(&(index / BLOCK)).is_some_and(|it| it[word(index)] >> (index % WORD) & 1 == 1)
     }
 
-    fn iter(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().flat_map(|(block, words)| {
+    pub(crate) fn iter_from(&self, first: u64) -> impl Iterator<Item = u64> {
+        self.0.range(first / BLOCK..).flat_map(move |(block, words)| {
             let all = (0..BLOCK).filter(|it| words[word(*it)] >> (it % WORD) & 1 == 1);
-            all.map(move |it| block * BLOCK + it)
+            all.map(move |it| block * BLOCK + it).filter(move |it| *it >= first)
         })
     }
 }

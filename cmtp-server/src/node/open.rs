@@ -124,6 +124,7 @@ impl Node {
         let journal = Arc::new(Journal::start(&journal, Arc::clone(&keys), found)?);
         let pauses_writes = backup::promises_pause(&config.data);
         let (log, followed) = open_log(config, &keys, &journal, &notes).await?;
+        let log = Arc::new(log);
         let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
         let foundation = Foundation {
             keys: Arc::clone(&keys),
@@ -131,7 +132,7 @@ impl Node {
             counters,
             index,
             journal,
-            log: Arc::new(log),
+            log: Arc::clone(&log),
             grants,
             followed: followed.or(notes.followed),
             pauses_writes,
@@ -147,6 +148,7 @@ impl Node {
             Ok(()) => *node.changing.lock().await = Some(digest(config)),
             Err(error) => unless_full(error)?,
         }
+        log.sign_first();
         node.retire(&keys).await?;
         node.repeat_removals().await?;
         match node.apply_peers(peers).await {

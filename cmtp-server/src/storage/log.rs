@@ -193,6 +193,14 @@ impl TransparencyLog {
         self.run(lead).await?
     }
 
+    /// Signs a new log's first checkpoint without waiting for the interval, because no audit passes without one.
+    pub(crate) fn sign_first(&self) {
+        if self.checkpoint().size == 0 {
+            // The sequencer signs after each task.
+            drop(self.run(|_| {}));
+        }
+    }
+
     /// Stops signing checkpoints.
     pub(crate) fn follow(&self) {
         drop(self.run(|it| (it.signs, it.cosigners) = (false, Cosigners::default())));

@@ -212,7 +212,18 @@ class Scene(unittest.TestCase):
         return self.run_program("cmtp", *arguments, **options)
 
     def audit(self, *arguments, **options):
-        return self.cmtp("audit", "verify", self.url, "--keys", self.keys_url, "--pin", self.pin, *arguments, **options)
+        """Without `code`, fails unless the archive is whole."""
+        done = self.cmtp("audit", "verify", self.url, "--keys", self.keys_url, "--pin", self.pin, *arguments, **{"code": None, **options})
+        self.assertTrue("code" in options or done.returncode == 0 or self.is_whole(*arguments, **options), done.both)
+        return done
+
+    def is_whole(self, *arguments, **options):
+        """Returns whether the audit passes, or would once a person has accepted its restores and lost nodes."""
+        done = self.audit(*(it for it in arguments if it != "--json"), "--json", code=None, **options)
+        if done.returncode != 5:
+            return done.returncode == 0
+        report = json.loads(done.stdout)
+        return {reason for node in report.get("nodes", [report]) for reason in node["reasons"]} <= {"restore", "lost-node"}
 
     def search(self, *arguments):
         found = self.cmtp("audit", "search", self.url, "--keys", self.keys_url, "--json", *arguments).stdout

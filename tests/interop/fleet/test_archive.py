@@ -61,7 +61,7 @@ class Basics(Single):
         node.wait_for_archive()
         self.assertTrue(self.objects("records", "records") and self.objects("records", "recent/records"))
         self.assertIn("sound", self.audit().stdout)
-        self.assertIn(f"not read; pass --keys {self.keys_url}", self.cmtp("audit", "verify", self.url, "--pin", self.pin).stderr)
+        self.assertIn(f"not read; pass --keys {self.keys_url}", self.cmtp("audit", "verify", self.url, "--pin", self.pin, code=5).stderr)
         self.assertEqual(self.texts("private"), 2)
         self.show(kept[0], "--save", self.folder / "saved.cmtp")
         self.assertIn("proved", self.cmtp("verify", self.folder / "saved.cmtp", "--pin", self.pin).stdout)
@@ -71,7 +71,7 @@ class Basics(Single):
         # [AUD-28] [AUD-29]
         counts = json.loads(self.audit("--json", "--max-age", "1h").stdout)["counts"]
         self.assertTrue(counts["recorded-by-node"] >= len(kept) and "signed-by-door" not in counts, counts)
-        unread = json.loads(self.cmtp("audit", "verify", self.url, "--pin", self.pin, "--json").stdout)["counts"]
+        unread = json.loads(self.cmtp("audit", "verify", self.url, "--pin", self.pin, "--json", code=5).stdout)["counts"]
         self.assertEqual((counts["forgotten"], unread["forgotten"], unread["messages"]), (2, 2, None))
 
         self.lose_disk()
@@ -233,7 +233,7 @@ class Failures(Single):
         keys = self.objects("keys", "keys")[0]
         self.storage.request("PUT", keys, self.storage.request("GET", keys)[:-64] + bytes(64))
         self.assertIn("that no entry records yet: 1;", self.audit().stdout)
-        self.assertIn("after --since that have expired or were removed", self.audit("--since", "1h", code=5).stdout)
+        self.assertIn("1 erased call", self.audit("--erasures", "0", code=5).stdout)
 
     def test_a_changed_or_shortened_archive_is_invalid(self):
         # [ARC-7] [ARC-8]

@@ -33,7 +33,7 @@ class Objects(Single):
             lambda: self.storage.list(f"records/{self.prefix}/"),
         ]:
             self.remove(*removed())
-            until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
+            until("the archive is whole", self.is_whole)
             self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
     def test_a_merge_does_not_replace_a_key_by_a_damaged_one(self):
@@ -58,7 +58,7 @@ class Objects(Single):
         self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
         # Nor does the upload of a part whose records are missing.
         self.remove(self.objects("records", "records")[0])
-        until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
+        until("the archive is whole", self.is_whole)
         self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
     def test_the_archive_repairs_a_segment_but_not_an_erased_call(self):

@@ -98,7 +98,10 @@ class UnderLoad(Fleet):
         print(f"{len(calls)} calls, {lost} lost, by node: {dict(signers)}")
         for node in nodes[:3]:
             node.wait_for_archive()
-        self.assertIn("it is listed as lost, so any entries after", self.audit("--receipt", *files).stdout)
+        # [AUD-23]
+        self.assertIn("it is listed as lost, so any entries after", lost := self.audit("--receipt", *files, code=5).stdout)
+        self.cmtp("audit", "accept", lost.split("cmtp audit accept ")[1].split()[0])
+        self.assertIn("the node's last entries", self.audit(code=0).stdout)
         self.assertIn("proves the omission", self.audit("--receipt", held, code=4).stdout)
         found = self.search("--user", "api_key/ada", "--method", "POST")
         self.assertGreaterEqual(len(found), len(files))
@@ -397,5 +400,5 @@ class Erasure(Fleet):
         self.assertEqual([self.texts(text) for text in ("private", "kept")], [0, 1])
         self.audit()
         # [AUD-32]
-        self.audit("--since", "2h")
-        self.assertIn("after --since that have expired", self.audit("--since", "6h", code=5).stdout)
+        self.audit("--since", "2h", "--erasures", "0")
+        self.assertIn("erased call", self.audit("--since", "6h", "--erasures", "0", code=5).stdout)

@@ -89,7 +89,7 @@ class Loss(Fleet):
             self.assertEqual([*self.statuses(node), node.get("/", carl).status], [403, 200, 401])
             self.assertEqual(node.get(link, self.bob).status, 200)
         for node in nodes:
-            until("its archive is whole", lambda node=node: self.audit("--node", self.number(node), code=None).returncode == 0)
+            until("its archive is whole", lambda node=node: self.is_whole("--node", self.number(node)))
             self.assertEqual(self.search("--text", "erased", "--node", self.number(node)), [])
 
     @short_silence
@@ -113,7 +113,7 @@ class Loss(Fleet):
             self.restart(node)
             self.maintain()
             self.empty(place)
-            until("the archive is whole", lambda: self.maintain(code=None).returncode == 0 and self.audit(code=None).returncode == 0)
+            until("the archive is whole", lambda: self.maintain(code=None).returncode == 0 and self.is_whole())
             self.wait_for_problems()
             self.assertEqual((self.texts("kept"), self.status()["blocked"]), (1, 1))
 
@@ -130,7 +130,7 @@ class Loss(Fleet):
         node.call(self.bob)
         node.wait_for_archive()
         self.empty()
-        until("all is archived", lambda: self.maintain(code=None) and path in self.objects() and self.audit(code=None).returncode == 0)
+        until("all is archived", lambda: self.maintain(code=None) and path in self.objects() and self.is_whole())
         node.stop()
         shutil.rmtree(node.data)
         self.assertIn("stay removed: orders/ada", node.cmtpd("restore", self.folder / "backup").stdout)

@@ -210,7 +210,7 @@ class Merge(Fleet):
             return
         self.fleet("erase", "--text", "private", "--yes")
         until("the erasure is done", lambda: "done on every node: 1 messages" in self.maintain().stdout)
-        until("the archive is whole", lambda: self.maintain() and self.audit(code=None).returncode == 0)
+        until("the archive is whole", lambda: self.maintain() and self.is_whole())
 
     @short_silence
     def test_a_node_whose_number_was_given_away_gets_another(self):

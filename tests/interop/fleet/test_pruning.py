@@ -145,17 +145,18 @@ class Pruning(Single):
         self.assertEqual(self.node.stop(), 0)
         self.node.cmtpd("journal", "check")
         self.assertEqual(self.cmtp("audit", "search", self.node.data, "--text", "an erased value").stdout, "")
-        self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, "--since", "2h")
+        restored = self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, "--since", "2h", "--json", code=5)
+        self.assertEqual(json.loads(restored.stdout)["reasons"], ["restore"])
 
     def assert_consistent(self):
         """[AUD-31] The audit names the period that the archive lacks."""
-        report = self.audit(code=5).stdout
+        report = self.audit("--since", "30d", code=5).stdout
         self.assertTrue(report.startswith("consistent") and UNCHECKED_PERIOD in report, report)
-        self.assertTrue(self.audit("--since", "2h").stdout.startswith("sound"))
+        self.audit("--since", "2h")
 
     def assert_complete(self):
         report = self.audit().stdout
-        self.assertTrue(report.startswith("sound") and UNCHECKED_PERIOD not in report, report)
+        self.assertNotIn(UNCHECKED_PERIOD, report)
 
 
 class OneNode(Pruning):
@@ -239,7 +240,7 @@ class OneNode(Pruning):
 
         self.remove(records)
         until("health warns", lambda: "has lost the entries" in node.health())
-        until("the archive has the kept commits", lambda: self.audit(code=None).returncode == 5)
+        until("the archive has the kept commits", lambda: UNCHECKED_PERIOD in self.audit("--since", "30d", code=None).stdout)
         self.assert_consistent()
         self.assertEqual(node.stop(), 0)
         shutil.rmtree(node.data)
@@ -251,7 +252,7 @@ class OneNode(Pruning):
         self.archive_and_prune()
         records = self.objects("records", "records")[0]
         self.remove(self.base, records, keys_path(records))
-        until("the archive has the kept commits", lambda: self.audit(code=None).returncode == 5)
+        until("the archive has the kept commits", lambda: UNCHECKED_PERIOD in self.audit("--since", "30d", code=None).stdout)
         until("health warns", lambda: "has lost the entries" in self.node.health())
         self.assert_consistent()
 
@@ -265,7 +266,7 @@ class OneNode(Pruning):
         self.node.line.mend()
         add_calls(self.node, self.ada)
         until("health warns", lambda: "has lost the entries" in self.node.health())
-        until("the archive has the kept commits", lambda: self.audit(code=None).returncode == 5)
+        until("the archive has the kept commits", lambda: UNCHECKED_PERIOD in self.audit("--since", "30d", code=None).stdout)
 
     def test_a_forged_base_is_not_used(self):
         # [PRU-1] [PRU-9]
@@ -502,7 +503,7 @@ class InAFleet(Console):
         self.assert_served()
         self.retire_and_erase()
         report = self.audit().stdout
-        self.assertTrue(report.startswith("sound") and UNCHECKED_PERIOD not in report, report)
+        self.assertNotIn(UNCHECKED_PERIOD, report)
 
     def test_pruned_nodes_refill_an_emptied_bucket(self):
         # [PRU-6] [PRU-9] [ARC-11] [AUD-31]
@@ -510,11 +511,11 @@ class InAFleet(Console):
         self.empty("records")
         for node in self.nodes:
             node.line.mend()
-        until("the archive is whole again", lambda: self.maintain(code=None) and self.audit("--since", "2h", code=None).returncode == 0)
+        until("the archive is whole again", lambda: self.maintain(code=None) and self.is_whole("--since", "2h"))
         self.call_and_list()
         self.assert_served()
         self.retire_and_erase()
-        self.assertIn(UNCHECKED_PERIOD, self.audit(code=5).stdout)
+        self.assertIn(UNCHECKED_PERIOD, self.audit("--since", "30d", code=5).stdout)
         # [AUD-32] The fleet's statement for the retired node does not say whether a call was erased or has expired.
-        report = self.audit("--since", "2h", code=5).stdout
-        self.assertRegex(report, r"(?s)consistent, \d+ entries, retired.*expired or were removed.*sound, \d+ entries, active")
+        report = self.audit("--since", "2h", "--erasures", "0", code=5).stdout
+        self.assertRegex(report, r"(?s)consistent, \d+ entries, retired.*erased call.*\d+ entries, active")

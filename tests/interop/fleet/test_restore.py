@@ -99,7 +99,7 @@ class FromTheBucket(Restoring):
         self.assertEqual([node.get(link, self.bob).status for link in links], [200] * 4)
         node.stop()
         self.audit()
-        self.cmtp("audit", "verify", node.data, "--pin", self.pin)
+        self.assertIn("except for 2 restores\n", self.cmtp("audit", "verify", node.data, "--pin", self.pin, code=5).stdout)
 
     def test_expired_calls_do_not_prevent_a_restore(self):
         # [ARC-15]
@@ -366,7 +366,7 @@ class Rehearsals(Restoring):
                 self.assertRaises(ConnectionRefusedError, socket.create_connection, ("127.0.0.2", copy.port))
                 self.assertEqual(copy.stop(), 0)
             self.assertEqual(copy.line.requests, before)
-            self.cmtp("audit", "verify", copy.data, "--pin", self.pin)
+            self.cmtp("audit", "verify", copy.data, "--pin", self.pin, code=5)
             self.assertIn("restore --test", copy.cmtpd("cluster", "init", "--address", f"127.0.0.1:{free_port()}", code=1).stderr)
             self.assertRaises(BlockingIOError, witness.accept)
             self.assertEqual(*(json.loads(it.cmtpd("keys", "list", "--json").stdout) for it in (copy, self.node)))

@@ -317,7 +317,7 @@ class Retirement(Fleet):
             self.remove(missing())
             self.assertIn("the archive of api-0 is incomplete", self.retire(code=1))
             self.node.start()
-            until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
+            until("the archive is whole", self.is_whole)
         self.node.stop()
         self.assertIn("is retired", self.retire())
         self.audit()

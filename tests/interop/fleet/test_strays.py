@@ -123,7 +123,7 @@ class Strays(Single):
                     self.storage.request("PUT", f"{bucket}/{self.node.directory}/{name}", content)
             self.node.start().call(self.ada)
             self.node.wait_for_archive()
-            until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
+            until("the archive is whole", self.is_whole)
 
 
 class FleetStrays(Fleet):

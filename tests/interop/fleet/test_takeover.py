@@ -27,7 +27,7 @@ class PausedOriginal(Restoring):
         return copy
 
     def check_archive_of(self, copy, has_loss=False):
-        self.assertEqual("lost entries" in self.audit(code=4 if has_loss else 0).stdout, has_loss)
+        self.assertEqual("lost entries" in self.audit(code=4 if has_loss else 5).stdout, has_loss)
         self.assertEqual((self.texts("lost"), self.texts("restored")), (0, 1))
         self.assertEqual(copy.stop(), 0)
         copy.start()

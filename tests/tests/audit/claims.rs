@@ -22,16 +22,24 @@ struct Outputs {
 impl Outputs {
     /// Runs the audit once for each form, and asserts that all give the same verdict and caveats.
     fn of(arguments: &[&str]) -> Self {
-        let (exit, mut json) = verify(&Home::empty(), arguments);
+        // [AUD-35]
+        let auditor = Home::new();
+        let report = auditor.file("report");
+        let (exit, mut json) = verify(&auditor, &[arguments, &["--report", arg(&report)]].concat());
+        let signed = Home::empty().cmtp(["verify", arg(&report), "--pin", &auditor.did]);
         let arguments = [&["audit", "verify"], arguments].concat();
         let piped = Home::empty().cmtp(&arguments);
         let (terminal_exit, terminal) = on_a_terminal(&arguments);
         let verdict = json["verdict"].as_str().unwrap();
         let codes = [("sound", 0), ("empty", 2), ("invalid", 4), ("consistent", 5)];
         let code = codes.iter().find(|(name, _)| *name == verdict).map(|(_, code)| *code);
-        assert_eq!([exit, piped.status.code(), terminal_exit], [code; 3], "{json:#}");
+        assert_eq!(
+            [exit, piped.status.code(), terminal_exit, signed.status.code()],
+            [code; 4],
+            "{json:#}"
+        );
         let piped = piped.out();
-        for text in [&piped, &terminal] {
+        for text in [&piped, &terminal, &signed.out()] {
             assert!(text.starts_with(&format!("{verdict}: ")), "{text}");
             for caveat in json["caveats"].as_array().unwrap() {
                 assert!(text.contains(caveat.as_str().unwrap()), "no {caveat} in {text}");
@@ -117,7 +125,8 @@ fn every_count_is_true_or_marked_as_not_checked() {
     ];
     for (arguments, unchecked) in table {
         let audit = Outputs::of(&[arguments, &["--pin", &node.did]].concat());
-        assert_eq!(audit.json["verdict"], "sound", "{}", audit.piped);
+        let verdict = if arguments == [arg(&archive)] { "consistent" } else { "sound" };
+        assert_eq!(audit.json["verdict"], verdict, "{}", audit.piped);
         let counts = audit.json["counts"].as_object().unwrap();
         let nulls = counts.iter().filter(|(_, it)| it.is_null()).map(|(name, _)| name.as_str());
         let expected = BTreeSet::from_iter(unchecked.iter().flat_map(|it| it.split(' ')));
@@ -166,7 +175,7 @@ fn sound_needs_entries_a_signature_and_every_receipt() {
         (&short, &receipt, "consistent", none, &["after-end"]),
         (&cut, &receipt, "invalid", &["files"], &["after-damage"]),
         (&empty, none, "empty", none, none),
-        (&unsigned, none, "sound", none, none),
+        (&unsigned, none, "consistent", none, none),
         (&unsigned, &["--log-only"], "invalid", &["checkpoint"], none),
         (&long, &["--max-age", "36500d"], "sound", none, none),
         (&long, &["--max-age", "1s"], "invalid", &["stale"], none),

@@ -257,5 +257,5 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     let archive = archive.to_str().unwrap();
     let export = home.cmtp(["audit", "export", node.data().to_str().unwrap(), archive]);
     export.succeeded();
-    home.cmtp(["audit", "verify", archive, "--pin", &node.did]).succeeded();
+    home.cmtp(["audit", "verify", archive, "--pin", &node.did, "--log-only"]).succeeded();
 }

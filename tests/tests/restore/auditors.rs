@@ -121,7 +121,7 @@ fn an_audit_fails_on_a_known_loss_until_the_auditor_accepts_it() {
         // The command records the last checkpoint, so even a new auditor learns of the loss.
         let new = audit(&Home::empty(), &fixture.node, &[]);
         assert!(
-            new.exited(if is_declared { 4 } else { 0 }).out().contains("restored from a backup")
+            new.exited(if is_declared { 4 } else { 5 }).out().contains("restored from a backup")
         );
         for _ in 0..2 {
             let error = audit(&auditor, &fixture.node, &[]).exited(4).both();

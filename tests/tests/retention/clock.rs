@@ -29,7 +29,9 @@ fn writes_and_reads_use_the_corrected_clock() {
     assert_eq!(scene.says("put ~0x001:lease bob --if-absent"), "version 2");
     scene.stop();
     let audit = scene.audit(scene.node.data(), &[]);
-    assert_eq!(audit["verdict"], "sound", "{audit}");
+    // [AUD-29] The journal's time stays ahead until the clock has caught up.
+    assert_eq!(audit["reasons"].to_string(), r#"["future"]"#, "{audit}");
+    assert_eq!(audit["counts"]["findings"], 0, "{audit}");
 }
 
 #[test]
@@ -64,7 +66,9 @@ async fn lock_taken_while_the_clock_was_ahead_expires_after_its_ttl() {
     assert_eq!(scene.says("get ~0x001:voucher"), "50");
     scene.stop();
     let audit = scene.audit(scene.node.data(), &[]);
-    assert_eq!(audit["verdict"], "sound", "{audit}");
+    // [AUD-29] The journal's time stays ahead until the clock has caught up.
+    assert_eq!(audit["reasons"].to_string(), r#"["future"]"#, "{audit}");
+    assert_eq!(audit["counts"]["findings"], 0, "{audit}");
     assert_eq!(audit["unchecked"][0]["kind"], "clock-set-back", "{audit}");
 }
 

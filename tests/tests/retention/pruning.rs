@@ -100,12 +100,12 @@ impl Scene {
         self.clock.cmtp(&self.home, &Vec::from_iter(line.split(' ')))
     }
 
-    /// Checks the stopped node's journal like [`Scene::is_sound`], for the last two hours.
+    /// Checks the stopped node's journal like [`Scene::is_sound`], as a new auditor.
     fn is_sound_lately(&mut self) {
         self.stop();
         // The caller's checkpoints may be older than `log-age`.
         self.home = Home::new();
-        let audit = self.audit(self.node.data(), &["--since", "2h", "--policies", "journal"]);
+        let audit = self.audit(self.node.data(), &["--policies", "journal"]);
         assert_eq!(audit["verdict"], "sound", "{audit}");
         assert_eq!(audit["pruned"]["index"], self.base().index);
         self.cmtpd("journal check");

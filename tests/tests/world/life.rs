@@ -170,7 +170,10 @@ fn stop(mut node: Node) {
 fn clock_was_behind(data: &Path, did: &str) -> u64 {
     let folder = data.to_str().unwrap();
     let output = Home::new().cmtp(["audit", "verify", folder, "--pin", did, "--json"]);
-    let view = output.succeeded().json();
+    let view = output.json();
+    let is_ahead = view["reasons"] == serde_json::json!(["future"]);
+    assert!(output.status.success() || is_ahead, "{view:#}");
+    assert_eq!(view["counts"]["findings"], 0, "{view:#}");
     view["counts"]["clock-behind"].as_u64().unwrap()
 }
 

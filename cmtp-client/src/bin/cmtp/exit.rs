@@ -21,7 +21,7 @@ pub(crate) enum Exit {
     NoNode = 3,
     /// Verification failed.
     Invalid = 4,
-    /// Consistent, but not tied to a trusted node.
+    /// Consistent, but not trusted or not complete.
     NotAuthentic = 5,
     /// A stream was cut before its end.
     Cut = 6,

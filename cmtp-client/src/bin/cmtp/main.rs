@@ -177,7 +177,7 @@ Exit codes:
   2    Usage error: an invalid command line, or a problem with a file that it names
   3    Connection or trust error: the node is unreachable, or is not the expected one
   4    Verification failed; the message names the layer
-  5    Consistent, but not tied to a trusted node
+  5    Consistent, but not trusted or not complete
   6    A stream was cut before its end
   7    A local error, such as a full disk, after a write was sent; the write has run or may have
   129  Stopped by SIGHUP

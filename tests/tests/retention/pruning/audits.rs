@@ -42,18 +42,21 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
     for source in [
         format!("~ --decide --policies journal {receipt}"),
         format!("~ --log-only {receipt}"),
-        format!("{} {receipt}", archive.display()),
+        format!("{} --log-only {receipt}", archive.display()),
         format!("{} --keys {} --decide {receipt}", archive.display(), keys.display()),
         url,
     ] {
         // An operator who has pruned too much gets no `sound`, however often the audit runs.
-        for since in ["", "", "--since 20h"] {
+        for since in ["--since 20h", "--since 20h"] {
             let text = verify(&scene, &source, since).exited(5).out();
             assert!(
                 text.starts_with("consistent") && text.contains("not checked: the period up to"),
                 "{source}: {text}"
             );
         }
+        // [AUD-32] Only the keys reveal the retention.
+        let has_keys = source.contains("--decide");
+        verify(&scene, &source, "").exited(if has_keys { 0 } else { 5 });
         let text = verify(&scene, &source, "--since 2h").succeeded().out();
         assert!(
             text.starts_with("sound") && text.contains("not checked: the period up to"),
@@ -65,7 +68,7 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
         scene.run("audit entries ~ --status 418").err().contains("has pruned the expired calls")
     );
     let report = scene.home.file("report");
-    verify(&scene, "~", &format!("--report {}", report.display())).exited(5);
+    verify(&scene, "~", &format!("--since 20h --report {}", report.display())).exited(5);
     let line = format!("\npruned {} {}\n", scene.base().index, scene.base().time());
     assert!(fs::read_to_string(report).unwrap().contains(&line));
     let searched = scene.run("audit search ~ --text green");

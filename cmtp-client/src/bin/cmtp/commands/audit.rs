@@ -14,8 +14,7 @@ mod progress;
 mod replay;
 mod search;
 mod show;
-mod skipped;
-mod verdict;
+pub(super) mod verdict;
 mod verify;
 
 use std::convert::Infallible;

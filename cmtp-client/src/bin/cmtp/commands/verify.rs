@@ -9,6 +9,7 @@ mod expected_request;
 mod nodes;
 mod page;
 pub(crate) mod partial;
+mod report;
 mod timestamps;
 mod trust;
 
@@ -20,6 +21,7 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_codec::Replay;
+use cmtp_codec::audit::SignedReport;
 use cmtp_codec::claim::Claim;
 use cmtp_spec::limits;
 use cmtp_view::{ClaimReport, Expectations, Paint, evaluate};
@@ -39,7 +41,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{inclusion, terminal};
 
-/// Verify a saved exchange, an export or a claim offline.
+/// Verify a saved exchange, an export, a claim or an audit report offline.
 ///
 /// Recomputes all hashes, and checks the signatures and the receipt. The verdict is one of:
 ///
@@ -78,6 +80,9 @@ use crate::{inclusion, terminal};
 ///
 /// For a file from `cmtp claim`, the output says what it shows and what it does not, and lists its
 /// responses. It exits 5 unless all of them are authentic.
+///
+/// For a report from `cmtp audit verify --report`, pin the auditor's DID. The verdict and the exit code
+/// are then the report's. It exits 4 for another signer, and 5 without a pin or for version 0.
 ///
 /// For a reader without cmtp, --page writes a web page that verifies files offline in a browser.
 ///
@@ -163,6 +168,15 @@ impl Verify {
             "-" => terminal::read_in(limits::STORED_MAX)?,
             path => terminal::read_file(path, limits::STORED_MAX)?,
         });
+        if SignedReport::is_in(&bytes) {
+            let has_checks = self.policy.is_some() || self.peer.peer.is_some();
+            if has_checks || matcher.is_some() || self.claim.is_used() {
+                return Err(
+                    anyhow!("{file} is an audit report, to which only --pin applies").into()
+                );
+            }
+            return report::verify(file, &bytes, &self.nodes.pin, self.format, color);
+        }
         let export = match self.signer.open(file, &bytes)? {
             Ok(export) => export,
             Err(fault) => {

@@ -11,14 +11,14 @@ use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Accept a node's inconsistent log or lost entries, after its operator has explained them.
+/// Accept a node's restore, inconsistent log or lost entries, after its operator has explained them.
 ///
 /// Calls and audits exit 4 if a node's log has lost or changed entries that you saw earlier. The
 /// cause may be a restore from a backup, or a split view. Ask the operator first, and not through
-/// the node.
+/// the node. Audits exit 5 after any other restore, and for a lost node of a fleet.
 ///
-/// The next call accepts the node's current log, and later audits accept the losses that the last
-/// one reported. Your earlier checkpoints move to CMTP_HOME/evidence.
+/// The next call accepts the node's current log, and later audits accept the restores and losses
+/// that the last one reported. Your earlier checkpoints move to CMTP_HOME/evidence.
 /// The node signed them, so they prove what the log was.
 ///
 ///   cmtp audit accept did:key:z6Mk…

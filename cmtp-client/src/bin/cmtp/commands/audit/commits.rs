@@ -13,6 +13,7 @@ use cmtp_client::archive::{Contents, NodeArchive, Seeker};
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
 use cmtp_codec::PublicKey;
+use cmtp_codec::audit::What;
 use cmtp_codec::journal::{Commit, Expired, Expiry, Record};
 use cmtp_journal::{Cause, DamagedFile, ErasedEntries, LOST_KEYS, files};
 use cmtp_view::value;
@@ -267,7 +268,13 @@ pub(super) fn check_unpacked(source: &Path) -> Outcome<()> {
 
 /// Adds advice if the cause is a file of `keys` that is shorter than its archive.
 pub(super) fn explain_keys(failure: Failure, keys: Option<&Path>) -> Failure {
-    match keys.filter(|_| failure.to_string().contains("the keys end before the records")) {
+    let is_short = matches!(failure.cause(), Some(AuditError::Broken { what: What::FewKeys, .. }));
+    advise_on_keys(failure, keys.filter(|_| is_short))
+}
+
+/// Adds the advice for a key file that ends before the records.
+pub(super) fn advise_on_keys(failure: Failure, short_file: Option<&Path>) -> Failure {
+    match short_file {
         Some(keys) => failure.with_advice(&format!(
             "{} may be from an earlier export; pass the key file that was exported with this archive",
             keys.display()

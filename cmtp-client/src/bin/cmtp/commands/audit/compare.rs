@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::{
-    Audit, AuditError, AuditOptions, Comparison, Difference, LostCall, UnknownWrite, compare,
-    open_journal,
+    Audit, AuditError, AuditOptions, AuditVerdict, Comparison, Difference, LostCall, UnknownWrite,
+    compare, open_journal,
 };
 use cmtp_client::program::Progress;
 use cmtp_client::{Paint, Style};
@@ -15,7 +15,7 @@ use cmtp_codec::PublicKey;
 use cmtp_view::value;
 use serde_json::{Value, json};
 
-use crate::commands::audit::verdict::Verdict;
+use crate::commands::audit::verdict;
 use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, failure, is_known};
 use crate::commands::verify;
 use crate::exit::{Failure, Outcome};
@@ -94,11 +94,11 @@ impl Compare {
                 Err(Failure::invalid(anyhow!("calls from {forwarder} to {server}: {first}")))
             }
             // [AUD-24] An auditor MUST NOT report an empty comparison as a success.
-            None if report.verdict() == Verdict::Empty => Err(Failure::usage(anyhow!(
+            None if report.verdict() == AuditVerdict::Empty => Err(Failure::usage(anyhow!(
                 "no call between these nodes could be compared; check that they are peers, and that \
                  both journals cover the same time"
             ))),
-            None => Ok(report.verdict().exit()),
+            None => Ok(verdict::exit(report.verdict())),
         }
     }
 
@@ -122,21 +122,22 @@ struct Report {
 }
 
 impl Report {
-    fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> AuditVerdict {
         if self.directions.iter().any(|it| it.findings > 0) {
-            Verdict::Invalid
+            AuditVerdict::Invalid
         } else if self.directions.iter().all(Comparison::is_empty) {
-            Verdict::Empty
+            AuditVerdict::Empty
         } else if self.untrusted.is_empty() {
-            Verdict::Sound
+            AuditVerdict::Sound
         } else {
-            Verdict::Consistent
+            AuditVerdict::Consistent
         }
     }
 
     fn text(&self, style: Style) -> String {
         let [Comparison { forwarder, server, .. }, _] = &self.directions;
-        let mut out = format!("{}: {forwarder} and {server}\n", self.verdict().painted(style));
+        let mut out =
+            format!("{}: {forwarder} and {server}\n", verdict::painted(self.verdict(), style));
         for node in &self.untrusted {
             out += &format!(
                 "  nothing ties {node} to a node that you trust; get the node's DID from its \

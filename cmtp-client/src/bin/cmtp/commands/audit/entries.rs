@@ -26,6 +26,9 @@ use crate::terminal;
 /// directory, or in an archive with --keys. A member of the node's team appears by name, and --json
 /// has both name and DID. A user follows in parentheses. A request from a peer shows CALLER@PEER.
 ///
+/// A policy entry names the files that changed, and a config entry the changes of retention and
+/// withholding. `cmtp audit show` prints them whole. An erasure or expiry names the entries it destroys.
+///
 /// An entry must match all filters. Text that spans entries matches the one in which it ends, and
 /// encoded text may match a later one.
 ///

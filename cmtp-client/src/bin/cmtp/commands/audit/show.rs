@@ -1,6 +1,7 @@
 //! `cmtp audit show`.
 
 mod find;
+mod note;
 mod part;
 mod view;
 
@@ -31,7 +32,8 @@ use crate::terminal::{self, BodyOut};
 /// A compressed body is printed as text, and the text in server-sent events is joined.
 /// ENTRY is a number from `cmtp audit search` or from a receipt, a message ID, or the link in the
 /// header cmtp-proof. In a fleet, write NODE/ENTRY. Any entry of a message selects the whole message.
-/// For an erased or expired message, it prints what remains.
+/// For an erased or expired message, it prints what remains. For an entry of the type config or policy,
+/// it prints the node's configuration or policies.
 ///
 /// A WebSocket or a full-duplex gRPC call is printed as the messages of both sides, and a streamed
 /// upload as its length and SHA-256. --body request writes the caller's bytes as they were sent.
@@ -94,7 +96,13 @@ impl Show {
         self.choose_node(&wanted)?;
         let archive = self.source.in_bucket()?.map(|it| bucket::only_node(&self.source.path, it));
         let mut seeker = archive.transpose()?.map(Seeker::new);
-        let found = find(&self.source, seeker.as_mut(), &wanted)?;
+        let mut notes = Vec::new();
+        let found = find(&self.source, seeker.as_mut(), &wanted, &mut notes)?;
+        if !notes.is_empty() && (self.save.is_some() || self.body.is_some()) {
+            return Err(
+                anyhow!("--save and --body need a message, not the node's own entry").into()
+            );
+        }
         if found.len() > 1 && (self.save.is_some() || self.body.is_some()) {
             let entries: Vec<_> = found.iter().map(|it| it.request.index.to_string()).collect();
             return Err(anyhow!(
@@ -103,8 +111,15 @@ impl Show {
             )
             .into());
         }
+        for (number, note) in notes.iter().enumerate() {
+            let gap = if number > 0 { "\n" } else { "" };
+            match self.json {
+                true => terminal::write_line(&terminal::Json(&note.json()).to_string())?,
+                false => terminal::write_line(&format!("{gap}{}", note.text()))?,
+            }
+        }
         for (number, found) in found.iter().enumerate() {
-            if number > 0 && !self.json {
+            if notes.len() + number > 0 && !self.json {
                 terminal::write_line("")?;
             }
             let about = format!("entry {}", found.request.index);

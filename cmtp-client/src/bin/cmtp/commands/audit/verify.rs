@@ -1,13 +1,12 @@
 //! `cmtp audit verify`.
 
-mod caveats;
 mod fleet;
-mod report;
 mod text;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -18,15 +17,15 @@ use cmtp_client::audit::search::micros;
 use cmtp_client::audit::summary::SummaryCheck;
 use cmtp_client::audit::summary::bloom::wrong_filters;
 use cmtp_client::audit::{
-    Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_archived, keep_loss,
-    read_key_list,
+    Audit, AuditError, AuditOptions, AuditReport, AuditVerdict, Decisions, has_private_keys, keep,
+    keep_archived, keep_loss, read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
-use cmtp_client::{Existing, Home, Identity, without_password, write_whole};
+use cmtp_client::{Existing, Home, Identity, KnownKeys, without_password, write_whole};
 use cmtp_codec::audit::{Check, Finding, What};
 use cmtp_codec::fleet::Pin;
-use cmtp_codec::log::{Policy, VerifierKey};
+use cmtp_codec::log::VerifierKey;
 use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
 use cmtp_view::value::count;
@@ -34,11 +33,9 @@ use cmtp_view::{InvalidCause, ProofVerdict};
 
 use crate::caller::PersonaArgs;
 use crate::commands::audit::bucket::{self, NodeChoice};
-use crate::commands::audit::commits::{check_unpacked, explain_keys, name_files};
+use crate::commands::audit::commits::{advise_on_keys, check_unpacked, name_files};
 use crate::commands::audit::executor::Executor;
-use crate::commands::audit::skipped::Skipped;
-use crate::commands::audit::verdict::Verdict;
-use crate::commands::audit::verify::report::{AuditReport, Findings};
+use crate::commands::audit::verdict;
 use crate::commands::audit::verify::text::TextFormat;
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
@@ -64,16 +61,21 @@ use crate::terminal::{self, say};
 ///   - that no restore lost known entries; `cmtp audit accept` accepts such a loss
 ///   - with --policies, every policy decision, against the set that was in force
 ///
-/// The verdict is one of:
+/// A gap is a call of the period that could not be read whole. The period ends at the last entry. It
+/// starts at --since, or else covers the longest retention that the node has ever recorded. The verdict
+/// is one of:
 ///
-///   sound       (exit 0)  no check failed, and you trust the node
-///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node,
-///                         a --receipt could not be checked, the node has pruned entries that
-///                         --since does not exclude, or a message after --since has expired
+///   sound       (exit 0)  no check failed, and you trust the node; the same line counts any
+///                         gaps, such as a few erased calls
+///   consistent  (exit 5)  no check failed, but you don't trust the node, or the period is not
+///                         complete: calls have expired or were pruned, too many were erased,
+///                         the node was restored, the copy is old, the keys are missing, or
+///                         the call of a --receipt is gone; the output names the reason
 ///   invalid     (exit 4)  a check failed; the output names it
 ///   empty       (exit 2)  the journal has no entries
 ///
-/// The output names each check that did not run. In JSON, see `checks` and `caveats`.
+/// The output names each check that did not run, and each change of policies, retention and
+/// withholding. In JSON, see `reasons`, `gaps`, `checks` and `caveats`.
 ///
 /// Without the witnesses of --witnesses, `sound` means only that the data agrees with itself and with
 /// your earlier checkpoints. Its operator could have rewritten everything that you had not seen.
@@ -100,7 +102,7 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pin: Option<Pin>,
     /// File with the keys of an archive's records, or their S3 URL if they are stored apart from the
-    /// archive. Without the keys, messages are not read.
+    /// archive. Without the keys or --log-only, the verdict is at best `consistent`.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Audit only this node of a fleet.
@@ -116,12 +118,11 @@ pub(crate) struct Verify {
     /// lines. For access rules, see --policies.
     #[arg(long = "witnesses", value_name = "FILE")]
     policy: Option<String>,
-    /// Re-evaluate policy decisions against the policies in the journal, and those in DIR.
+    /// Re-evaluate policy decisions, and compare the node's policies with the agreed ones in DIR.
     ///
-    /// Pass the word journal to use only the journal's. DIR holds .cedar files, as on a node, or
-    /// one subdirectory of them for each set that was ever in force. Reports decisions that differ
-    /// from the policies, and decisions made under policies that are unavailable. For witnesses,
-    /// see --witnesses.
+    /// Pass the word journal to compare nothing. DIR holds .cedar files, as on a node, or one
+    /// subdirectory of them for each agreed set. Reports each set of the period whose files differ,
+    /// and decisions that differ from the policies. For witnesses, see --witnesses.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
     /// Re-evaluate each write to State, a name or a channel, and compare versions, conditions,
@@ -137,22 +138,24 @@ pub(crate) struct Verify {
     /// Check only entries, log and checkpoint; skip the records.
     #[arg(long)]
     log_only: bool,
-    /// Saved responses that must be in the log; may be repeated.
+    /// Saved responses that must be in the journal, or directories of .cmtp files; may be repeated.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     receipt: Vec<String>,
     /// Fail if the last entry is older than this, such as 90m or 2d; in a fleet, that of any active
     /// node.
     #[arg(long, value_name = "TIME", value_parser = cmtp_client::text::duration)]
     max_age: Option<Duration>,
-    /// Start of the agreed retention period, such as 30d or 2026-03-01. Earlier entries may be pruned,
-    /// and later messages must not have expired, which is checked only with the keys. All remaining entries
-    /// are still checked.
+    /// Start of the period whose calls must still be there, such as 29d or 2026-03-01. Earlier entries
+    /// are still checked [default: the longest recorded retention, before the last entry]
     #[arg(long, value_name = "TIME", value_parser = micros)]
     since: Option<u64>,
+    /// Number of erased calls that a sound period may have [default: 1% of its calls, at least 10]
+    #[arg(long, value_name = "COUNT")]
+    erasures: Option<u64>,
     /// Print all counts on a terminal too.
     #[arg(short, long)]
     verbose: bool,
-    /// Write the result to this file, as a note signed by your identity that anyone can verify.
+    /// Write the result to this file, signed by your identity. `cmtp verify` checks it.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     #[command(flatten)]
@@ -211,7 +214,7 @@ impl Verify {
             }
             None => None,
         };
-        let result = self.examine(archive.as_ref(), &mut options)?;
+        let result = self.examine(archive.as_ref(), &options)?;
         let outcome = self.conclude(&result, &options)?;
         if let (Some(path), Some(signer)) = (&self.report, signer) {
             let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
@@ -219,28 +222,20 @@ impl Verify {
             written.with_context(|| path.display().to_string())?;
         }
         self.format.print(&TextFormat::new(color, self.verbose).node(&result), &result.json())?;
-        self.warn_of_unread(result.unread(), archive.as_ref());
+        self.warn_of_unread(unread(&result), archive.as_ref());
         outcome
     }
 
-    /// Audits one node: `archive`, or else the source. Pins the node if it is known.
+    /// Audits one node: `archive`, or else the source.
     fn examine(
         &self,
         archive: Option<&NodeArchive>,
-        options: &mut AuditOptions,
+        options: &AuditOptions,
     ) -> Outcome<AuditReport> {
         let mut audit = self.open(archive, options)?;
-        if options.pin.is_none() && is_known(&audit.node()) {
-            options.pin = Some(audit.node());
-            audit = self.open(archive, options)?;
-        }
-        let (node, checkpoint) = (audit.node(), audit.checkpoint().cloned());
-        let is_trusted = options.pin.is_some()
-            || checkpoint.as_ref().is_some_and(|checkpoint| options.trusts_log(checkpoint));
-        let mut found = Findings::default();
-        let (mut skipped, mut executor) =
-            (Skipped::default(), self.execute.then(Executor::default));
-        let progress = Progress::new(checkpoint.as_ref().map(|it| it.untrusted().size));
+        let mut findings = 0;
+        let mut executor = self.execute.then(Executor::default);
+        let progress = Progress::new(audit.checkpoint().map(|it| it.untrusted().size));
         let mut summaries = archive
             .map_or_else(|| SummaryCheck::new(Path::new(&self.source)), SummaryCheck::of_archive);
         if summaries.has_other_format() {
@@ -259,12 +254,12 @@ impl Verify {
                 }
             });
             heads.iter_mut().for_each(HeadCheck::end_part);
-            skipped.add(audit.unchecked());
+            audit.unchecked();
             if !has_more.map_err(failure)? {
                 break;
             }
-            found.add(audit.findings());
-            let (entries, findings) = (audit.entries(), found.shown.len() + found.more);
+            findings += audit.findings().len();
+            let entries = audit.entries();
             progress.update(entries, || {
                 format!("{entries} entries, {}", count(findings, "finding", "findings"))
             });
@@ -287,29 +282,11 @@ impl Verify {
             }
             _ => {}
         }
-        let now = clock::now();
-        let last_time = (audit.entries() > 0).then(|| audit.last_time());
-        let (summary, findings) = audit.finish(now).map_err(failure)?;
-        found.add(findings);
-        if archive.is_none() && summary.findings == 0 {
+        let report = audit.report(clock::now()).map_err(failure)?;
+        if archive.is_none() && report.summary.findings == 0 {
             check_filters(Path::new(&self.source));
         }
-        let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
-        let is_witnessed = options.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
-        Ok(AuditReport {
-            node,
-            checkpoint,
-            summary,
-            found,
-            skipped,
-            time: now,
-            last_time,
-            since: self.since.unwrap_or(0),
-            state: archive.and_then(|it| it.listed.as_ref()).map(|it| it.state),
-            has_keys,
-            is_trusted,
-            is_witnessed,
-        })
+        Ok(report)
     }
 
     /// Stores what the next audit needs, and returns the end of the command for this verdict.
@@ -321,28 +298,31 @@ impl Verify {
         // The log of a copy from `cmtpd restore --test` diverges from the real one.
         // Anyone can add its mark, so the auditor is told.
         let mark = Path::new(&self.source).join(STATE_DIRECTORY).join(TEST_MARK);
-        let is_rehearsal = result.has_keys && mark.exists();
+        let is_rehearsal = has_private_keys(Path::new(&self.source)) && mark.exists();
         if is_rehearsal {
             say!(
                 "warning: {} marks this as a test copy, so later audits are not compared with it",
                 mark.display()
             );
         }
-        let is_baseline = result.is_trusted && !is_rehearsal;
-        let kept = options.home.as_ref().zip(result.checkpoint.as_ref()).filter(|_| is_baseline);
-        if let Some(first) = result.found.first() {
+        let home = options.home.as_ref().filter(|_| result.is_trusted && !is_rehearsal);
+        let loss = home.zip(result.acceptable_loss());
+        // [AUD-13] Later verifications of proofs must know of a stolen key, whatever the verdict.
+        let keys_stored = home.zip(result.keys.as_ref()).map(|(home, keys)| {
+            let stored = KnownKeys::in_home(home).keep(keys);
+            stored.map_err(|source| AuditError::Io { path: home.file(""), source })
+        });
+        if let Some(first) = result.first_finding() {
             let source =
                 if self.is_url() { without_password(&self.source) } else { self.source.clone() };
             let mut failure = Failure::invalid(anyhow!("{source}: {first}"));
-            failure = explain_keys(failure, self.keys.as_deref());
-            if let Some(index) = result.found.shown.iter().find_map(damaged_entry) {
+            let short_keys = self.keys.as_deref().filter(|_| first.what == What::FewKeys);
+            failure = advise_on_keys(failure, short_keys);
+            if let Some(index) = result.findings.iter().find_map(damaged_entry) {
                 failure = name_files(failure, Path::new(&self.source), index);
             }
             let is_lost = |it: &Finding| matches!(it.what, What::Lost { .. });
-            if let Some((home, checkpoint)) = kept
-                && result.found.shown.iter().any(is_lost)
-                && result.is_of_last_restore(checkpoint)
-            {
+            if let Some((home, checkpoint)) = loss.filter(|_| result.findings.iter().any(is_lost)) {
                 failure = failure.with_advice(&match keep_loss(home, &node, checkpoint) {
                     Ok(()) => format!(
                         "once the operator has explained the loss, accept it: cmtp audit accept {node}"
@@ -353,24 +333,27 @@ impl Verify {
             return Ok(Err(failure));
         }
         // Only a checkpoint without findings, from a trusted node, becomes the next audit's baseline.
-        if let Some((home, checkpoint)) = kept {
+        if let Some((home, checkpoint)) = home.zip(result.checkpoint.as_ref()) {
             let mut stored = keep(home, &node, checkpoint);
             if bucket::is_url(Path::new(&self.source)) {
                 stored = stored.and_then(|()| keep_archived(home, &node, checkpoint));
             }
-            check_stored(home, "checkpoint", stored)?;
+            if loss.is_some() {
+                stored = stored.and_then(|()| keep_loss(home, &node, checkpoint));
+            }
+            check_stored(home, "checkpoint", stored.and(keys_stored.unwrap_or(Ok(()))))?;
         }
         Ok(self.outcome(result.verdict()))
     }
 
     /// Returns the end of the command for a verdict without findings.
-    fn outcome(&self, verdict: Verdict) -> Outcome {
-        if verdict == Verdict::Empty {
+    fn outcome(&self, verdict: AuditVerdict) -> Outcome {
+        if verdict == AuditVerdict::Empty {
             let source = without_password(&self.source);
             let error = anyhow!("{source} has no entries, so nothing was checked");
-            return Err(Failure::new(verdict.exit(), error));
+            return Err(Failure::new(verdict::exit(verdict), error));
         }
-        Ok(verdict.exit())
+        Ok(verdict::exit(verdict))
     }
 
     fn warn_of_unread(&self, unread: u64, archive: Option<&NodeArchive>) {
@@ -410,11 +393,12 @@ impl Verify {
         options.decide = self.decide;
         options.max_age = self.max_age;
         options.retained_since = self.since;
-        for name in &self.receipt {
-            let bytes = terminal::read_file(name, limits::STORED_MAX)?;
+        options.erasures = self.erasures;
+        for name in receipt_files(&self.receipt)? {
+            let bytes = terminal::read_file(&name, limits::STORED_MAX)?;
             let replay =
                 read_receipt(bytes.into(), self.pin).map_err(|it| it.about(name.clone()))?;
-            options.receipts.push((name.clone(), Arc::new(replay)));
+            options.receipts.push((name, Arc::new(replay)));
         }
         Ok(options)
     }
@@ -470,6 +454,42 @@ fn signer(persona: &PersonaArgs, home: Option<&Home>) -> Result<Identity, Failur
     identity.ok_or_else(|| anyhow!(missing).into())
 }
 
+/// Returns the number of messages of a sound journal that their keys would make readable.
+const fn unread(report: &AuditReport) -> u64 {
+    let summary = &report.summary;
+    // Keys don't help with messages that were erased completely.
+    if summary.findings == 0 { summary.not_checked.saturating_sub(summary.forgotten) } else { 0 }
+}
+
+/// Returns the files of `--receipt`, with the proofs in each directory in place of its name.
+fn receipt_files(names: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut files = Vec::new();
+    for name in names {
+        if !Path::new(name).is_dir() {
+            files.push(name.clone());
+            continue;
+        }
+        let before = files.len();
+        add_proofs(Path::new(name), &mut files).with_context(|| format!("--receipt: {name}"))?;
+        anyhow::ensure!(files.len() > before, "--receipt: {name} has no .cmtp file");
+        files[before..].sort_unstable();
+    }
+    Ok(files)
+}
+
+fn add_proofs(directory: &Path, files: &mut Vec<String>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        if entry.file_type()?.is_dir() {
+            add_proofs(&path, files)?;
+        } else if path.extension().is_some_and(|it| it == "cmtp") {
+            files.push(path.display().to_string());
+        }
+    }
+    Ok(())
+}
+
 /// Verifies a `--receipt` file. The audited node `pin` sealed it, or served it for a forwarder.
 fn read_receipt(file: Bytes, pin: Option<Pin>) -> Outcome<Verified<Replay>> {
     let mut report = verify::report(file.clone(), pin)?;
@@ -489,6 +509,7 @@ pub(super) fn is_known(node: &PublicKey) -> bool {
 const fn damaged_entry(finding: &Finding) -> Option<u64> {
     match finding.what {
         What::Files(_)
+        | What::FewKeys
         | What::NoEntry
         | What::OtherLeaf
         | What::OtherTime

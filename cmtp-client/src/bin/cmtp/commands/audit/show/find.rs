@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::{Commits, Source};
+use crate::commands::audit::show::note::Note;
 use crate::exit::{Failure, Outcome};
 use crate::terminal::say;
 
@@ -87,14 +88,15 @@ struct Collector {
 }
 
 /// Returns the messages that have these entries, each once, in the order of the journal. `seeker` reads
-/// `source`, if that is in S3.
+/// `source`, if that is in S3. Adds each wanted `config` or `policy` entry to `notes`.
 pub(super) fn find(
     source: &Source,
     seeker: Option<&mut Seeker>,
     wanted: &[Wanted],
+    notes: &mut Vec<Note>,
 ) -> Outcome<Vec<Found>> {
     if let Some(seeker) = seeker
-        && let Some(begins) = seek_first_entries(source, seeker, wanted)?
+        && let Some(begins) = seek_first_entries(source, seeker, wanted, notes)?
     {
         let mut found = Vec::new();
         let mut commits =
@@ -107,7 +109,11 @@ pub(super) fn find(
         }
         return Ok(found);
     }
-    let begins = first_entries(source, &entries_of(source, wanted)?)?;
+    notes.clear();
+    let begins = first_entries(source, &entries_of(source, wanted)?, notes)?;
+    if begins.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut collector = Collector::new(Commits::open(source)?, begins);
     let read = collector.run();
     collector.commits.warn_of_damage();
@@ -120,6 +126,7 @@ fn seek_first_entries(
     source: &Source,
     seeker: &mut Seeker,
     wanted: &[Wanted],
+    notes: &mut Vec<Note>,
 ) -> Outcome<Option<BTreeSet<u64>>> {
     let archive = seeker.archive();
     if !archive.reads_keys() || archive.heads(0, 1).map_err(bucket::failure)?.is_empty() {
@@ -138,7 +145,7 @@ fn seek_first_entries(
         }
         let record = record
             .ok_or_else(|| anyhow!("{}: there is no entry {index}", source.path.display()))?;
-        begins.insert(begin_of(index, record)?);
+        begins.extend(begin_of(index, record, notes)?);
     }
     Ok(Some(begins))
 }
@@ -148,10 +155,14 @@ fn no_message(source: &Source, id: &Uuid) -> Failure {
     anyhow!("{path}: there is no message {id}; if a restore lost it, try a subdirectory before-restore-TIME").into()
 }
 
-/// Returns the first entry of the message that the entry `index` belongs to.
-fn begin_of(index: u64, record: &Record) -> Outcome<u64> {
+/// Returns the first entry of the message that the entry `index` belongs to, or adds it to `notes`.
+fn begin_of(index: u64, record: &Record, notes: &mut Vec<Note>) -> Outcome<Option<u64>> {
+    if let Some(note) = Note::read(index, record)? {
+        notes.push(note);
+        return Ok(None);
+    }
     let entry_type = record.entry.entry_type;
-    record.entry.is_of_message().then_some(record.begin).ok_or_else(|| {
+    record.entry.is_of_message().then_some(Some(record.begin)).ok_or_else(|| {
         Failure::usage(anyhow!(
             "entry {index} is the node's own record of type {entry_type}, not a message; find one with `cmtp audit search`"
         ))
@@ -215,7 +226,7 @@ fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
 }
 
 /// Returns the first entry of the message that each entry belongs to.
-fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
+fn first_entries(source: &Source, entries: &[u64], notes: &mut Vec<Note>) -> Outcome<Vec<u64>> {
     let (mut commits, path) = (Commits::open(source)?, source.path.display());
     if !commits.journal.has_keys() {
         let keys = bucket::keys_option(commits.journal.archive());
@@ -237,7 +248,7 @@ fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
         };
         for (index, record) in (commit.first..).zip(&commit.pieces) {
             if wanted.pop_if(|next| *next == index).is_some() {
-                begins.push(begin_of(index, record)?);
+                begins.extend(begin_of(index, record, notes)?);
             }
         }
     }

@@ -7,16 +7,18 @@ use clap::ColorChoice;
 use cmtp_base::clock::{self, Micros};
 use cmtp_client::Paint;
 use cmtp_client::archive::{Contents, StoredRoster};
-use cmtp_client::audit::{AuditOptions, keep_roster, kept_roster, roster_file};
+use cmtp_client::audit::{
+    AuditOptions, AuditReport, AuditVerdict, keep_roster, kept_roster, roster_file,
+};
 use cmtp_client::text::format_duration;
 use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
 use cmtp_codec::{PublicKey, Replay};
+use cmtp_view::value::count;
 use serde_json::{Value, json};
 
-use crate::commands::audit::verdict::Verdict;
-use crate::commands::audit::verify::report::AuditReport;
-use crate::commands::audit::verify::text::TextFormat;
-use crate::commands::audit::verify::{Verify, caveats, failure};
+use crate::commands::audit::verdict;
+use crate::commands::audit::verify::text::{TextFormat, skipped_checks};
+use crate::commands::audit::verify::{Verify, failure, unread};
 use crate::exit::{Failure, Outcome};
 use crate::terminal::printable;
 
@@ -60,9 +62,9 @@ pub(super) fn audit(
         options.max_age = options.max_age.filter(|_| is_active(listed));
         options.receipts.retain(|(_, replay)| signer(replay) == Some(listed.did));
         let about = |failure: Failure| failure.about(name(listed));
-        let result = verify.examine(Some(archive), &mut options).map_err(about)?;
+        let result = verify.examine(Some(archive), &options).map_err(about)?;
         let outcome = verify.conclude(&result, &options).map_err(about)?;
-        if result.verdict() == Verdict::Invalid {
+        if result.verdict() == AuditVerdict::Invalid {
             first_failure = first_failure.or(outcome.map_err(about).err());
         }
         report.nodes.push((listed, result));
@@ -71,7 +73,7 @@ pub(super) fn audit(
         super::check_stored(home, "roster", keep_roster(home, &roster.fleet, &object.bytes))?;
     }
     verify.format.print(&report.text(TextFormat::new(color, verify.verbose)), &report.json())?;
-    let unread = report.nodes.iter().map(|(_, it)| it.unread()).sum();
+    let unread = report.nodes.iter().map(|(_, it)| unread(it)).sum();
     verify.warn_of_unread(unread, contents.nodes.iter().find(|it| !it.reads_keys()));
     if let Some(finding) = report.findings.first() {
         return Err(Failure::invalid(anyhow!("{}: {finding}", verify.source)));
@@ -126,18 +128,12 @@ fn change(roster: &Roster, options: &AuditOptions) -> Outcome<Option<String>> {
 }
 
 impl FleetReport<'_> {
-    fn verdict(&self) -> Verdict {
-        let nodes = || self.nodes.iter().map(|(_, report)| report);
-        if !self.findings.is_empty() || nodes().any(|it| it.verdict() == Verdict::Invalid) {
-            Verdict::Invalid
-        } else if nodes().all(|it| it.verdict() == Verdict::Empty) {
-            Verdict::Empty
-        } else if self.is_pinned
-            && !nodes().any(|it| it.has_doubtful_receipt() || it.lacks_period())
-        {
-            Verdict::Sound
-        } else {
-            Verdict::Consistent
+    fn verdict(&self) -> AuditVerdict {
+        let mut parts = Vec::from_iter(self.nodes.iter().map(|(_, it)| it.verdict()));
+        parts.extend((!self.findings.is_empty()).then_some(AuditVerdict::Invalid));
+        match AuditVerdict::worst(&parts) {
+            AuditVerdict::Sound if !self.is_pinned => AuditVerdict::Consistent,
+            verdict => verdict,
         }
     }
 
@@ -145,8 +141,14 @@ impl FleetReport<'_> {
         let style = format.style;
         let verdict = self.verdict();
         let Roster { fleet, number, time, .. } = *self.roster;
-        let mut lines = vec![format!("{}: {}", verdict.painted(style), Pin::Fleet(fleet))];
-        if verdict == Verdict::Consistent && !self.is_pinned {
+        let gaps = self.nodes.iter().filter(|(_, it)| !it.exceptions().is_empty()).count();
+        let gaps = match gaps > 0 && verdict.has_passed() {
+            true => format!(", except for the gaps of {}", count(gaps, "node", "nodes")),
+            false => String::new(),
+        };
+        let painted = verdict::painted(verdict, style);
+        let mut lines = vec![format!("{painted}: {}{gaps}", Pin::Fleet(fleet))];
+        if verdict == AuditVerdict::Consistent && !self.is_pinned {
             lines.push("nothing ties it to a fleet that you trust; get its ID from its operator and pass it with --pin".to_owned());
         }
         lines.extend(self.findings.iter().map(|it| style.paint(Paint::Red, &printable(it))));
@@ -155,8 +157,12 @@ impl FleetReport<'_> {
         for (listed, report) in &self.nodes {
             let RosterNode { did, state, .. } = listed;
             let entries = report.summary.entries;
-            let verdict = report.verdict().painted(style);
-            lines.push(format!("{}: {verdict}, {entries} entries, {state}, {did}", name(listed)));
+            let verdict = verdict::painted(report.verdict(), style);
+            let gaps = report.exceptions();
+            lines.push(format!(
+                "{}: {verdict}, {entries} entries, {state}, {did}{gaps}",
+                name(listed)
+            ));
             let details = format.details(report).into_iter().chain(format.counts(report));
             lines.extend(details.map(|it| format!("  {it}")));
         }
@@ -167,7 +173,7 @@ impl FleetReport<'_> {
             lines.push("no witness was checked: the data agrees with itself and with your earlier audits, but its operator could have rewritten the rest".to_owned());
         }
         let summaries = self.nodes.iter().map(|(_, it)| &it.summary).filter(|it| it.entries > 0);
-        lines.extend(caveats::skipped_checks(&Vec::from_iter(summaries)));
+        lines.extend(skipped_checks(&Vec::from_iter(summaries)));
         lines.push("completeness not checked: only a proof (--receipt) reveals a node that the roster omits".to_owned());
         lines.join("\n  ")
     }

@@ -3,13 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use clap::ColorChoice;
+use cmtp_client::audit::AuditReport;
+use cmtp_client::text::format_duration;
 use cmtp_client::{Paint, Style};
-use cmtp_codec::audit::{Check, Summary};
+use cmtp_codec::audit::{Check, Period, Summary};
 use cmtp_view::value;
 
-use crate::commands::audit::verdict::Verdict;
-use crate::commands::audit::verify::report::AuditReport;
-use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, caveats};
+use crate::commands::audit::verdict;
+use crate::commands::audit::verify::PRINTED_FINDINGS_MAX;
 use crate::terminal::{self, printable};
 
 /// The form of the text.
@@ -30,14 +31,8 @@ impl TextFormat {
     /// Returns the whole text for one node.
     pub(super) fn node(self, report: &AuditReport) -> String {
         let verdict = report.verdict();
-        let mut lines = vec![format!("{}: {}", verdict.painted(self.style), report.node)];
-        if verdict == Verdict::Consistent && !report.is_trusted {
-            lines.push(
-                "nothing ties it to a node that you trust; get the node's DID from its operator \
-                 and pass it with --pin"
-                    .to_owned(),
-            );
-        }
+        let painted = verdict::painted(verdict, self.style);
+        let mut lines = vec![format!("{painted}: {}{}", report.node, report.exceptions())];
         lines.extend(self.details(report));
         if report.is_trusted && verdict.has_passed() && !report.is_witnessed {
             lines.push(
@@ -46,7 +41,7 @@ impl TextFormat {
                     .to_owned(),
             );
         }
-        lines.extend(caveats::skipped_checks(&[&report.summary]));
+        lines.extend(skipped_checks(&[&report.summary]));
         lines.extend(self.counts(report));
         lines.push("completeness not checked".to_owned());
         lines.join("\n  ")
@@ -54,7 +49,7 @@ impl TextFormat {
 
     /// Returns a node's findings, summary and caveats.
     pub(super) fn details(self, report: &AuditReport) -> Vec<String> {
-        let findings = report.found.shown.iter().take(PRINTED_FINDINGS_MAX);
+        let findings = report.findings.iter().take(PRINTED_FINDINGS_MAX);
         let mut lines = Vec::from_iter(
             findings.map(|it| self.style.paint(Paint::Red, &printable(&it.to_string()))),
         );
@@ -62,7 +57,7 @@ impl TextFormat {
         if more > 0 {
             lines.push(format!("and {more} more"));
         }
-        lines.push(match (report.summary.entries, report.last_time) {
+        lines.push(match (report.summary.entries, report.last_time()) {
             (_, None) if report.summary.is_broken => "no entry could be read".to_owned(),
             (_, None) => "the journal has no entries".to_owned(),
             (1, Some(time)) => format!("1 entry, at {}", value::time(time)),
@@ -70,9 +65,10 @@ impl TextFormat {
                 format!("{entries} entries, the last at {}", value::time(time))
             }
         });
-        lines.extend(report.last_time.map(|_| messages(&report.summary)));
+        lines.extend(report.last_time().map(|_| period(report.summary.period)));
+        lines.extend(report.last_time().map(|_| messages(&report.summary)));
         lines.extend(receipts(&report.summary));
-        lines.extend(caveats::of(report).iter().map(|it| self.style.paint(Paint::Yellow, it)));
+        lines.extend(report.caveats().iter().map(|it| self.style.paint(Paint::Yellow, &it.text)));
         lines
     }
 
@@ -80,6 +76,25 @@ impl TextFormat {
     pub(super) fn counts(self, report: &AuditReport) -> Vec<String> {
         let counts = self.has_counts.then(|| report.summary.to_string());
         counts.iter().flat_map(|it| it.lines()).map(str::to_owned).collect()
+    }
+}
+
+/// [AUD-28] Returns the line that lists the checks that did not run for all of these nodes.
+pub(super) fn skipped_checks(summaries: &[&Summary]) -> Option<String> {
+    let has_run = |check| summaries.iter().all(|it| it.checks.contains(check));
+    let skipped = CHECKS.iter().filter(|(check, _)| !has_run(check)).map(|(_, text)| *text);
+    let skipped = Vec::from_iter(skipped);
+    (!skipped.is_empty()).then(|| format!("not checked: {}", skipped.join(", ")))
+}
+
+/// [AUD-32]
+fn period(period: Period) -> String {
+    let calls = value::count(period.calls, "call", "calls");
+    let start = value::time(period.start);
+    match period.retention.map(format_duration) {
+        _ if period.start == 0 => format!("period: the whole journal, {calls}"),
+        Some(age) => format!("period: from {start} (the longest retention, {age}), {calls}"),
+        None => format!("period: from {start}, {calls}"),
     }
 }
 
@@ -105,3 +120,12 @@ fn messages(summary: &Summary) -> String {
 fn receipts(summary: &Summary) -> Option<String> {
     (summary.receipts > 0).then(|| format!("receipts: {} found in the log", summary.receipts))
 }
+
+/// The checks that may not run.
+const CHECKS: [(Check, &str); 5] = [
+    (Check::Commits, "the journal's signatures"),
+    (Check::Messages, "messages"),
+    (Check::Policies, "policy decisions (--policies)"),
+    (Check::Writes, "results of writes (--decide)"),
+    (Check::Contracts, "contract calls (--execute)"),
+];

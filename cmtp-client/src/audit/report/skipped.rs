@@ -6,27 +6,24 @@ use cmtp_codec::audit::{Unchecked, UncheckedReason};
 use serde_json::{Value, json};
 
 /// A total for each reason, and the first writes one by one.
-#[derive(Default)]
-pub(super) struct Skipped {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Skipped {
     listed: Vec<Unchecked>,
     totals: BTreeMap<UncheckedReason, Total>,
 }
 
+#[derive(Clone, Debug)]
 struct Total {
     count: u64,
     first: u64,
 }
 
 impl Skipped {
-    pub(super) fn add(&mut self, writes: Vec<Unchecked>) {
-        for write in writes {
-            self.totals
-                .entry(write.reason)
-                .or_insert(Total { count: 0, first: write.index })
-                .count += 1;
-            if self.listed.len() < LISTED_MAX {
-                self.listed.push(write);
-            }
+    pub(super) fn add(&mut self, write: Unchecked) {
+        let total = Total { count: 0, first: write.index };
+        self.totals.entry(write.reason).or_insert(total).count += 1;
+        if self.listed.len() < LISTED_MAX {
+            self.listed.push(write);
         }
     }
 

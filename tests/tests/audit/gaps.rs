@@ -1,0 +1,230 @@
+//! No verdict stands without its gaps, and an auditor can read what the operator has configured.
+
+use std::fs;
+use std::time::UNIX_EPOCH;
+
+use cmtp_client::audit::{Audit, AuditOptions};
+use cmtp_codec::audit::read_report;
+use cmtp_codec::{Body, Digest, Layer, Salt};
+use cmtp_spec::{Status, Step};
+use cmtp_tests::archive::Maker;
+use cmtp_tests::mesh::Counter;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Fixture, Home, Node, OutputExt, assert_has, copy, root};
+use serde_json::{Value, json};
+
+use super::{CONFIG, DATA, arg, calls, verify};
+
+/// Returns the entries of one type, as `cmtp audit entries` lists them.
+fn entries(node: &Node, entry_type: &str) -> Vec<Value> {
+    let listed = ["audit", "entries", arg(node.data()), "--json", "--type", entry_type];
+    let listed = Home::empty().cmtp(listed).succeeded().out();
+    listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn erased_calls_are_listed_and_only_a_few_may_pass() {
+    // [AUD-27] [AUD-33] [AUD-35]
+    let mut node = Node::start(CONFIG);
+    let home = Home::new();
+    let saved = calls(&node, &home, 11);
+    let indexes = Vec::from_iter(entries(&node, "exchange").iter().map(|it| it["index"].clone()));
+    let indexes = &indexes[indexes.len() - 11..];
+    node.stop();
+    let erase = |indexes: &[Value]| {
+        let indexes = Vec::from_iter(indexes.iter().map(Value::to_string));
+        let indexes = Vec::from_iter(indexes.iter().map(String::as_str));
+        node.cmtpd(&[&["erase", "--forget", "--yes"], &indexes[..]].concat()).succeeded();
+    };
+    let source = [arg(node.data()), "--pin", &node.did];
+    let audit = |more: &[&str]| verify(&Home::empty(), &[&source, more].concat());
+
+    erase(&indexes[..1]);
+    let text = home.cmtp([&["audit", "verify"], &source[..]].concat()).succeeded().out();
+    let headline = format!("sound: {}, except for 1 erased call\n", node.did);
+    assert!(text.starts_with(&headline), "{text}");
+    assert_has(&text, &["period: the whole journal", "10 calls with a token from `cmtpd grant`"]);
+    let erased = json!([[indexes[0], indexes[0]]]);
+    assert_eq!(entries(&node, "forgotten")[0]["destroys"], erased);
+    let proofs = home.file("proofs");
+    fs::create_dir(&proofs).unwrap();
+    fs::copy(&saved[0], proofs.join("disputed.cmtp")).unwrap();
+    for (options, reasons) in [
+        (&["--receipt", arg(&saved[1])][..], json!([])),
+        (&["--receipt", arg(&saved[0])], json!(["receipt-destroyed"])),
+        (&["--receipt", arg(&proofs)], json!(["receipt-destroyed"])),
+        (&["--erasures", "0"], json!(["erased"])),
+    ] {
+        let (exit, view) = audit(options);
+        assert_eq!(view["reasons"], reasons, "{view:#}");
+        assert_eq!(exit, Some(if reasons == json!([]) { 0 } else { 5 }));
+        assert_eq!(view["gaps"], json!({ "erased": { "count": 1, "entries": erased } }));
+    }
+
+    erase(&indexes[1..]);
+    for (options, code) in [(&[][..], 5), (&["--log-only"], 5), (&["--erasures", "11"], 0)] {
+        let (exit, view) = audit(options);
+        assert_eq!((exit, &view["gaps"]["erased"]["count"]), (Some(code), &json!(11)), "{view:#}");
+    }
+    let mut options = AuditOptions::default();
+    options.pin = Some(node.did.parse().unwrap());
+    let now = UNIX_EPOCH.elapsed().unwrap().as_micros().try_into().unwrap();
+    let report = Audit::open(node.data(), &options).unwrap().report(now).unwrap();
+    assert_eq!(report.json(), audit(&[]).1);
+}
+
+#[test]
+fn a_report_has_its_period_and_counts_only_with_its_auditor() {
+    // [AUD-9] [AUD-12] [AUD-34]
+    let folder = tempfile::tempdir().unwrap();
+    let [new, old] = [("new", 3), ("old", 1)].map(|(name, reads)| {
+        let mut maker = Maker::new(&folder.path().join(name), DATA);
+        for _ in 0..reads {
+            maker.read(Status::OK);
+            maker.commit();
+        }
+        maker.finish()
+    });
+    let auditor = Home::new();
+    let did = new.node.to_string();
+    let [sound, outdated, changed] = ["sound", "outdated", "changed"].map(|it| auditor.file(it));
+    let sign = |archive, report| verify(&auditor, &[archive, "--pin", &did, "--report", report]);
+    assert_eq!(sign(arg(&new.folder), arg(&sound)).0, Some(0));
+    let (exit, view) = sign(arg(&old.folder), arg(&outdated));
+    assert_eq!((exit, &view["reasons"]), (Some(5), &json!(["older-copy"])), "{view:#}");
+    let text = fs::read_to_string(&outdated).unwrap();
+    assert_has(&text, &[&format!("\nuntil {}\n", view["last_time"]), "\ncaveat an older copy"]);
+    fs::write(&changed, text.replace("verdict consistent", "verdict sound")).unwrap();
+    let older = root().join("tests/tests/audit/report-v0.txt");
+    let signer = read_report(include_str!("report-v0.txt")).unwrap().signer.to_string();
+    for (report, pin, code, verdict) in [
+        (&older, Some(&signer), 5, "consistent"),
+        (&sound, Some(&auditor.did), 0, "sound"),
+        (&outdated, Some(&auditor.did), 5, "consistent"),
+        (&sound, None, 5, "consistent"),
+        (&sound, Some(&did), 4, "invalid"),
+        (&changed, Some(&auditor.did), 4, "invalid"),
+    ] {
+        let mut line = vec!["verify", arg(report)];
+        line.extend(pin.into_iter().flat_map(|it| ["--pin", it.as_str()]));
+        assert_has(&Home::empty().cmtp(&line).exited(code).both(), &[&format!("{verdict}: ")]);
+        line.push("--json");
+        assert_eq!(Home::empty().cmtp(&line).exited(code).json()["verdict"], verdict);
+    }
+    let later = [arg(&new.folder), "--pin", &did, "--since", "1h"];
+    assert_eq!(verify(&auditor, &later).1["reasons"], json!(["before-period"]));
+}
+
+#[test]
+fn a_permit_for_a_moment_differs_from_the_agreed_policies() {
+    // [POL-20] [AUD-35]
+    let node = Node::start(CONFIG);
+    let home = Home::new();
+    calls(&node, &home, 1);
+    let policies = node.data().join("policies");
+    let agreed = home.file("agreed");
+    copy(&policies, &agreed);
+    let audit = |policies: &str| {
+        verify(&Home::empty(), &[arg(node.data()), "--pin", &node.did, "--policies", policies])
+    };
+    assert_eq!(audit(arg(&agreed)).0, Some(0));
+    let forbid = agreed.join("forbid.cedar");
+    fs::write(&forbid, "forbid (principal, action, resource);").unwrap();
+    assert_has(audit(arg(&agreed)).1["first"]["text"].as_str().unwrap(), &["removed forbid.cedar"]);
+    fs::remove_file(forbid).unwrap();
+
+    let recorded = |count| {
+        until("the set is recorded", || {
+            Some(entries(&node, "policy")).filter(|it| it.len() == count)
+        })
+    };
+    let before = entries(&node, "policy").len();
+    let permit = "permit (principal, action, resource);";
+    fs::write(policies.join(".new"), permit).unwrap();
+    fs::rename(policies.join(".new"), policies.join("moment.cedar")).unwrap();
+    recorded(before + 1);
+    fs::remove_file(policies.join("moment.cedar")).unwrap();
+    let added = &recorded(before + 2)[before];
+    assert_eq!(added["changes"], json!(["added moment.cedar"]));
+    let (exit, view) = audit(arg(&agreed));
+    assert_eq!((exit, &view["counts"]["findings"]), (Some(4), &json!(1)), "{view:#}");
+    assert_eq!(view["first"]["kind"], "other-policies");
+    assert_eq!(view["first"]["index"], added["index"]);
+    let (exit, view) = audit("journal");
+    assert_eq!(exit, Some(0), "{view:#}");
+    assert_has(&view["caveats"].to_string(), &["added moment.cedar", "removed moment.cedar"]);
+    let shown = home.cmtp(["audit", "show", arg(node.data()), &added["index"].to_string()]);
+    assert_has(&shown.succeeded().out(), &[&format!("\nmoment.cedar\n  {permit}\n")]);
+}
+
+#[test]
+fn only_a_recorded_setting_explains_withheld_content() {
+    // [AUD-33] [AUD-35]
+    let counter = Counter::start();
+    let route = counter.api("cards") + "withhold-request = [\"/pin\"]\n";
+    let mut fixture = Fixture::start(&format!("{CONFIG}{route}"));
+    for path in ["pin", "name"] {
+        let header = format!("http-path: /{path}");
+        fixture.succeeds("call", &format!("0xSW:cards:{path}"), &["-H", &header, "--data", "1"]);
+    }
+    // [STT-9] The journal lacks the body of this read, but has the write.
+    fixture.succeeds("put", "0x001:color", &["blue"]);
+    fixture.succeeds("get", "0x001:color", &[]);
+    fixture.node.stop();
+    let Fixture { node, home, .. } = &fixture;
+    let (exit, view) = verify(home, &[arg(node.data()), "--pin", &node.did]);
+    let index = &entries(node, "intent")[0]["index"];
+    let gaps = json!({ "withheld": { "count": 1, "entries": [[index, index]] } });
+    assert_eq!((exit, &view["gaps"]), (Some(0), &gaps), "{view:#}");
+    let change = &view["changes"][0];
+    assert_eq!(change["text"], r#"withhold-request of cards = ["/pin"]"#, "{view:#}");
+    let shown = home.cmtp(["audit", "show", arg(node.data()), &change["index"].to_string()]);
+    assert_has(&shown.succeeded().out(), &["  api = \"cards\"\n"]);
+
+    let folder = tempfile::tempdir().unwrap();
+    let mut maker = Maker::new(folder.path(), DATA);
+    let origin = maker.origin("0xSW:0x001:color").with_body(Salt([5; 16]), "blue");
+    let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+    let stripped = Layer { body: Body::Withheld(Digest::of(b"a body")), ..serve };
+    maker.outcome(origin, vec![maker.layer(Step::ADMIT), stripped], None);
+    let archive = maker.finish();
+    let (exit, view) = verify(home, &[arg(&archive.folder), "--pin", &archive.node.to_string()]);
+    assert_eq!((exit, &view["reasons"]), (Some(5), &json!(["unexplained"])), "{view:#}");
+}
+
+#[test]
+fn an_audit_names_a_stolen_key_and_remembers_it() {
+    // [AUD-13] [AUD-35] [RCP-22]
+    let mut node = Node::start(CONFIG);
+    let caller = Home::new();
+    let proof = caller.file("proof.cmtp");
+    let token = node.grant(&caller.did, &["--read", "0xS:**"]);
+    let call = ["call", &node.url("0xS:echo"), "--token", &token, "--receipt", "promise"];
+    caller.cmtp([&call[..], &["--save", arg(&proof)]].concat()).succeeded();
+    node.stop();
+    node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
+    node.restart();
+    node.stop();
+    let auditor = Home::empty();
+    let check = || auditor.cmtp(["verify", arg(&proof), "--pin", &node.did]);
+    check().succeeded();
+    let (exit, view) = verify(&auditor, &[arg(node.data()), "--pin", &node.did]);
+    assert_eq!(exit, Some(0), "{view:#}");
+    let key = view["stolen_keys"][0]["key"].as_str().unwrap();
+    assert_has(&view["caveats"].to_string(), &[&format!("{key} was declared stolen")]);
+    check().exited(5);
+
+    assert_eq!(verify(&caller, &[arg(node.data())]).0, Some(0));
+    calls(&Node::start(""), &caller, 1);
+    let (exit, view) = verify(&caller, &[arg(node.data())]);
+    assert_eq!((exit, &view["reasons"]), (Some(5), &json!(["untrusted"])), "{view:#}");
+    assert_has(view["caveats"][0].as_str().unwrap(), &["it is the node at 127.0.0.1:"]);
+}
+
+#[test]
+fn a_new_node_has_a_checkpoint_before_its_first_interval_ends() {
+    let node = Node::start("[log]\ninterval-ms = 600000\nmerge-delay = 1200\n");
+    until("the audit passes", || {
+        (verify(&Home::empty(), &[arg(node.data()), "--pin", &node.did]).0 == Some(0)).then_some(())
+    });
+}
