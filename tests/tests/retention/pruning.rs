@@ -4,6 +4,7 @@ mod audits;
 mod cluster;
 mod faults;
 mod model;
+mod nightly;
 
 use std::fs;
 use std::path::{Path, PathBuf};
