@@ -304,13 +304,6 @@ fn messages(summary: &Summary) -> Vec<String> {
     if summary.is_broken {
         lines.push(format!("not checked: everything after the first {entries} entries"));
     }
-    if entries > 0 && !summary.checks.contains(&Check::Messages) {
-        lines.push(
-            "only its log was checked, and no message; an erasure counts only if the node has \
-             recorded it"
-                .to_owned(),
-        );
-    }
     if summary.has_uncounted_erasures {
         lines.push(format!(
             "not checked: the number of messages that retention or the fleet has removed; the node \
