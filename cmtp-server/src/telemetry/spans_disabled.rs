@@ -14,7 +14,7 @@ pub(super) struct Span;
 
 impl Spans {
     /// Warns if the environment names a collector.
-    pub(crate) fn start(_program: &'static str, _read: ReadFile) -> Self {
+    pub fn start(_program: &'static str, _read: ReadFile) -> Self {
         if endpoint().is_some() {
             tracing::warn!(
                 "an OTLP endpoint is set, but this build sends no spans; install cmtpd with --features full, or set OTEL_SDK_DISABLED=true"
@@ -24,7 +24,7 @@ impl Spans {
     }
 
     /// Does nothing.
-    pub(crate) fn stop(self) {}
+    pub fn stop(self) {}
 }
 
 impl Span {

@@ -6,7 +6,7 @@ use crate::engine::Program;
 use crate::stop::Stop;
 
 /// Whether this build has the engine.
-pub(crate) const IS_BUILT: bool = false;
+pub const IS_BUILT: bool = false;
 
 /// Fails, because this build has no compiler.
 ///

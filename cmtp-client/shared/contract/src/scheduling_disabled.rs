@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 /// Always fails.
-pub(crate) fn be_preemptible(_nice: i32) -> io::Result<()> {
+pub fn be_preemptible(_nice: i32) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
@@ -12,11 +12,11 @@ pub(crate) fn be_preemptible(_nice: i32) -> io::Result<()> {
 ///
 /// # Errors
 /// Always.
-pub(crate) fn make_idle(_process: u32) -> io::Result<()> {
+pub fn make_idle(_process: u32) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
 /// Always returns `None`.
-pub(crate) const fn processor_time(_process: u32) -> Option<Duration> {
+pub const fn processor_time(_process: u32) -> Option<Duration> {
     None
 }
