@@ -13,8 +13,8 @@ fn page_starts_with_notice_and_headline() {
     let parts = [
         "not evidence",
         "<bdi>0xS:echo</bdi>",
-        "<h2>Timeline",
         "<dt>Caller",
+        "<h2>Timeline",
         "What the file proves",
         "<h2>Verify the file",
         "0707",
