@@ -43,9 +43,12 @@ use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 use cmtp_view::Expectations;
 
+use crate::audit::checkpoints::Seen;
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 #[doc(hidden)]
-pub use crate::audit::checkpoints::{keep_archived, keep_roster, kept_roster, roster_file};
+pub use crate::audit::checkpoints::{
+    keep_archived, keep_end, keep_roster, kept_roster, roster_file,
+};
 pub use crate::audit::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
@@ -275,6 +278,8 @@ impl Audit {
         let decisions = options.decisions.clone();
         let end = checkpoint.as_ref().map(|it| checkpoints::sort_key(it.untrusted()));
         context.is_end_accepted = end.is_some() && end == accepted;
+        let number = end.map(|(number, _)| number);
+        context.seen = stored.into_iter().filter(|it| Some(it.number) == number).collect();
         let is_log_trusted = checkpoint.as_ref().is_some_and(|it| options.trusts_log(it));
         let history = History::new(decisions.iter().flat_map(Decisions::agreed).collect());
         let mut audit = Self {
@@ -464,13 +469,9 @@ impl Audit {
 }
 
 /// Passes the previously seen checkpoints and the log's current one to the auditor.
-fn start_log(
-    auditor: &mut Auditor,
-    current: Option<&SignedCheckpoint>,
-    stored: &[SignedCheckpoint],
-) {
-    for stored in stored.iter().map(SignedCheckpoint::untrusted) {
-        auditor.kept(checkpoints::sort_key(stored).0, checkpoints::head(stored));
+fn start_log(auditor: &mut Auditor, current: Option<&SignedCheckpoint>, stored: &[Seen]) {
+    for stored in stored {
+        auditor.kept(stored.number, stored.head);
     }
     if let Some(current) = current.map(SignedCheckpoint::untrusted) {
         auditor.log(checkpoints::sort_key(current).0, checkpoints::head(current));

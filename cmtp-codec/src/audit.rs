@@ -253,11 +253,14 @@ impl Auditor {
     /// Sets the current checkpoint of log `number`. The caller must have verified its signature.
     pub fn log(&mut self, number: u32, head: TreeHead) {
         self.summary.logged = head.size;
-        self.summary.is_replaced = self.is_copy && self.tree.knows_later_log(number);
+        let is_replaced = self.tree.knows_later_log(number);
+        self.summary.is_replaced = self.is_copy && is_replaced;
         let Some(kept) = self.tree.set_checkpoint(number, head) else { return };
         // [AUD-9] A log that has shrunk MUST be reported, unless it is an older copy.
         if self.is_copy {
             self.summary.known = kept;
+        } else if is_replaced {
+            self.findings.push(Finding::of_log(What::ReplacedLog(number)));
         } else {
             self.findings.push(Finding::at(head.size, What::Shrunk { size: head.size, kept }));
         }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::audit::TreeHead;
@@ -14,15 +15,64 @@ use crate::audit::error::AuditError;
 use crate::home::Home;
 use crate::trust::known_logs::{KnownLogs, set_aside};
 
+/// A checkpoint that the user has seen.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Seen {
+    /// The number of its log.
+    pub(super) number: u32,
+    pub(super) head: TreeHead,
+    /// A time that none of its entries exceeds, in microseconds since 1970.
+    pub(super) until: u64,
+}
+
 /// Loads the stored checkpoints of a node's log, from earlier audits and from each persona's last
 /// call.
-pub(crate) fn load(home: &Home, node: &PublicKey) -> Result<Vec<SignedCheckpoint>, AuditError> {
-    let mut stored = Vec::new();
+pub(super) fn load(home: &Home, node: &PublicKey) -> Result<Vec<Seen>, AuditError> {
+    let mut stored = KnownLogs::all_in_home(home, node).map_err(AuditError::Known)?;
     for path in files(home, node)? {
-        stored.extend(read(&path)?);
+        stored.extend(read(&path)?.map(|note| (path, note)));
     }
-    stored.extend(KnownLogs::all_in_home(home, node).map_err(AuditError::Known)?);
-    Ok(stored)
+    let seen = |(path, note): &(PathBuf, SignedCheckpoint)| {
+        let checkpoint = note.untrusted();
+        let until = end(home, node, checkpoint).or_else(|| modified(path)).unwrap_or(0);
+        Seen { number: sort_key(checkpoint).0, head: head(checkpoint), until }
+    };
+    Ok(stored.iter().map(seen).collect())
+}
+
+/// [AUD-9] Stores the `time` of an audit's last entry, if its checkpoint is the newest that [`keep`] has stored.
+///
+/// # Errors
+/// [`AuditError`] names the file.
+#[doc(hidden)]
+pub fn keep_end(
+    home: &Home,
+    node: &PublicKey,
+    checkpoint: &SignedCheckpoint,
+    time: u64,
+) -> Result<(), AuditError> {
+    let checkpoint = checkpoint.untrusted();
+    let newest = read(&path(home, node))?.map(|it| sort_key(it.untrusted()));
+    if newest != Some(sort_key(checkpoint)) || end(home, node, checkpoint).is_some() {
+        return Ok(());
+    }
+    let path = home.file(ENDS).join(node.multibase());
+    let text = format!("{} {time}\n", checkpoint.root);
+    fs::create_dir_all(home.file(ENDS))
+        .and_then(|()| write_whole(&path, text.as_bytes(), Existing::Replace))
+        .map_err(|source| AuditError::Io { path, source })
+}
+
+/// Returns the time that [`keep_end`] has stored for this checkpoint.
+fn end(home: &Home, node: &PublicKey, checkpoint: &Checkpoint) -> Option<u64> {
+    let text = fs::read_to_string(home.file(ENDS).join(node.multibase())).ok()?;
+    text.strip_prefix(&checkpoint.root.to_string())?.trim().parse().ok()
+}
+
+/// Returns the time at which a checkpoint was stored. Its entries existed by then.
+fn modified(path: &Path) -> Option<u64> {
+    let time = fs::metadata(path).ok()?.modified().ok()?;
+    time.duration_since(UNIX_EPOCH).ok()?.as_micros().try_into().ok()
 }
 
 /// Stores a checkpoint for the next audit. Older checkpoints are retained, to verify older copies
@@ -220,6 +270,8 @@ fn path(home: &Home, node: &PublicKey) -> PathBuf {
 }
 
 const DIRECTORY: &str = "audited";
+/// The directory with the root of each node's newest audited checkpoint, and the time of that audit's last entry.
+const ENDS: &str = "audited-until";
 /// The directory with the checkpoints of logs that have lost entries.
 const RESTORES: &str = "restores";
 const REPORTED: &str = "reported";

@@ -10,6 +10,7 @@ use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_view::value::count;
 
+use crate::audit::checkpoints::Seen;
 use crate::audit::history::SettingChange;
 pub use crate::audit::report::caveats::Caveat;
 use crate::audit::report::skipped::Skipped;
@@ -58,6 +59,8 @@ pub(super) struct Context {
     pub(super) state: Option<NodeState>,
     /// Whether the user has accepted the losses of an audit with this checkpoint.
     pub(super) is_end_accepted: bool,
+    /// The stored checkpoints of the audited log.
+    pub(super) seen: Vec<Seen>,
 }
 
 /// The findings and skipped writes that a report lists.
@@ -159,6 +162,11 @@ impl AuditReport {
         if restores > 0 {
             let text = count(restores, "restore", "restores");
             gaps.push(Gap { kind: "restore", count: restores as u64, text });
+        }
+        let missing = self.summary.known.saturating_sub(self.summary.entries);
+        if missing > 0 {
+            let text = count(missing, "missing entry", "missing entries");
+            gaps.push(Gap { kind: "missing", count: missing, text });
         }
         if self.is_lost() {
             let text = "the node's last entries".to_owned();

@@ -154,7 +154,7 @@ impl KnownLogs {
         logs.get(node).is_some_and(|(_, is_followed)| *is_followed)
     }
 
-    /// Returns every persona's last checkpoint of each log of `node`. Use them only for checks that
+    /// Returns every persona's last checkpoint of each log of `node`, with its file. Use them only for checks that
     /// send nothing to the node.
     ///
     /// # Errors
@@ -162,8 +162,8 @@ impl KnownLogs {
     pub(crate) fn all_in_home(
         home: &Home,
         node: &PublicKey,
-    ) -> Result<Vec<SignedCheckpoint>, KnownLogsError> {
-        Ok(files_of(home, node)?.into_iter().map(|(_, note)| note).collect())
+    ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
+        files_of(home, node)
     }
 
     /// Moves every persona's checkpoint of `node` to the `evidence` directory, so that the node's

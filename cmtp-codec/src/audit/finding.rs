@@ -103,6 +103,9 @@ pub enum What {
         /// Number of entries seen before.
         kept: u64,
     },
+    /// A running node uses the log with this number, but a later log was seen.
+    #[error("the node is back at log {0}, which a restore had replaced")]
+    ReplacedLog(u32),
     /// The commit's signature is invalid.
     #[error("the commit's R0: {0}")]
     Statement(SignatureError),
@@ -340,7 +343,7 @@ impl What {
             Self::OtherTile(_) => "other-tile",
             Self::OtherRoot { .. } => "other-root",
             Self::TileAtFault => "tile-at-fault",
-            Self::Shrunk { .. } => "shrunk",
+            Self::Shrunk { .. } | Self::ReplacedLog(_) => "shrunk",
             Self::Statement(_) => "statement",
             Self::ForeignKey => "foreign-key",
             Self::CutCommit => "cut-commit",

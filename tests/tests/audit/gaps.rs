@@ -7,7 +7,7 @@ use cmtp_client::audit::{Audit, AuditOptions};
 use cmtp_codec::audit::read_report;
 use cmtp_codec::{Body, Digest, Layer, Salt};
 use cmtp_spec::{Status, Step};
-use cmtp_tests::archive::Maker;
+use cmtp_tests::archive::{Archive, Maker};
 use cmtp_tests::mesh::Counter;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Fixture, Home, Node, OutputExt, assert_has, copy, root};
@@ -20,6 +20,15 @@ fn entries(node: &Node, entry_type: &str) -> Vec<Value> {
     let listed = ["audit", "entries", arg(node.data()), "--json", "--type", entry_type];
     let listed = Home::empty().cmtp(listed).succeeded().out();
     listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_micros().try_into().unwrap()
+}
+
+/// Audits generated data with its node pinned.
+fn audit_made(home: &Home, data: &Archive, more: &[&str]) -> (Option<i32>, Value) {
+    verify(home, &[&[arg(&data.folder), "--pin", &data.node.to_string()], more].concat())
 }
 
 #[test]
@@ -68,8 +77,7 @@ fn erased_calls_are_listed_and_only_a_few_may_pass() {
     }
     let mut options = AuditOptions::default();
     options.pin = Some(node.did.parse().unwrap());
-    let now = UNIX_EPOCH.elapsed().unwrap().as_micros().try_into().unwrap();
-    let report = Audit::open(node.data(), &options).unwrap().report(now).unwrap();
+    let report = Audit::open(node.data(), &options).unwrap().report(now()).unwrap();
     assert_eq!(report.json(), audit(&[]).1);
 }
 
@@ -227,4 +235,48 @@ fn a_new_node_has_a_checkpoint_before_its_first_interval_ends() {
     until("the audit passes", || {
         (verify(&Home::empty(), &[arg(node.data()), "--pin", &node.did]).0 == Some(0)).then_some(())
     });
+}
+
+#[test]
+fn a_copy_that_lacks_known_entries_passes_only_if_it_can_be_an_older_one() {
+    // [AUD-9]
+    let folder = tempfile::tempdir().unwrap();
+    let start = now() - 300_000_000;
+    let make = |name: &str, rest: fn(&mut Maker)| {
+        let mut maker = Maker::new(&folder.path().join(name), DATA);
+        maker.time = start;
+        maker.read(Status::OK);
+        maker.commit();
+        rest(&mut maker);
+        maker.finish()
+    };
+    let whole = make("whole", |it| (0..5).for_each(|_| it.read(Status::OK)));
+    let restored = make("restored", |it| it.open_log(1, ""));
+    let older = make("older", |_| {});
+    let rolled_back = make("rolled-back", |it| {
+        it.wait(60);
+        it.read(Status::OK);
+    });
+    for (known, later, code, reasons, missing) in [
+        (&whole, &older, 0, json!([]), 5),
+        (&whole, &rolled_back, 5, json!(["rolled-back"]), 4),
+        (&restored, &older, 5, json!(["older-copy"]), 1),
+    ] {
+        let auditor = Home::empty();
+        audit_made(&auditor, known, &[]);
+        let (exit, view) = audit_made(&auditor, later, &[]);
+        assert_eq!((exit, &view["reasons"]), (Some(code), &reasons), "{view:#}");
+        assert_eq!(view["gaps"], json!({ "missing": { "count": missing } }));
+    }
+
+    // Calls and earlier releases store only the checkpoint.
+    let auditor = Home::empty();
+    audit_made(&auditor, &whole, &[]);
+    fs::remove_dir_all(auditor.file("audited-until")).unwrap();
+    let future = make("future", |it| {
+        it.time = now() + 120_000_000;
+        it.read(Status::OK);
+    });
+    assert_eq!(audit_made(&auditor, &older, &[]).0, Some(0));
+    assert_eq!(audit_made(&auditor, &future, &[]).1["reasons"], json!(["rolled-back"]));
 }

@@ -308,7 +308,7 @@ fn log_loss_is_reported_and_the_remainder_verifies() {
     assert_eq!(person.audit(restored.data(), &restored).0, Some(0));
     restored.stop();
     let (code, text) = person.audit(node.data(), &node);
-    assert_eq!((code, text.contains("a copy from before a restore")), (Some(0), true), "{text}");
+    assert_eq!((code, text.contains("a copy from before a restore")), (Some(5), true), "{text}");
 }
 
 #[test]

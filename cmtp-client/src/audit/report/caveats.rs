@@ -106,13 +106,22 @@ impl AuditReport {
         let Summary { entries, logged, known, is_replaced, period, .. } = self.summary;
         let is_old = period.end.saturating_add(COPY_TIME) < self.time;
         let mut all = Vec::new();
+        // The hash of a larger tree says nothing about a smaller one, but times never decrease.
+        let lacked = self.context.seen.iter().filter(|it| it.head.size > entries);
+        let overtaken = lacked.filter(|it| it.until < period.end).min_by_key(|it| it.until);
         if is_replaced {
             let text = "a copy from before a restore, which may have lost some of its entries";
-            all.push(Caveat::new(text).decides("older-copy", is_old));
-        } else if known > 0 {
+            all.push(Caveat::new(text).decides("older-copy", true));
+        } else if let Some(seen) = overtaken.filter(|_| known > 0) {
             let text = format!(
-                "an older copy: it has {entries} of the log's {known} known entries; those were compared"
+                "the log was rolled back: it had {} entries by {}, but this copy has {entries} and ends later",
+                seen.head.size,
+                value::time(seen.until)
             );
+            all.push(Caveat::new(&text).decides("rolled-back", true));
+        } else if known > 0 {
+            let text =
+                format!("an older copy: it has {entries} of the log's {known} known entries");
             all.push(Caveat::new(&text).decides("older-copy", is_old));
         }
         if self.summary.findings > 0 || logged >= entries {

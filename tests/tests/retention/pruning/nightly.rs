@@ -204,7 +204,9 @@ impl Operator {
             let is_named = ranges.any(|it| is_within(&it[0], &it[1], call.index))
                 || restores.any(|it| is_within(&it["backup_time"], &it["time"], call.time));
             let is_there = readable(data, &call.text).is_some();
-            let is_cut = audit["reasons"].to_string().contains("older-copy");
+            let is_cut = ["older-copy", "rolled-back"]
+                .iter()
+                .any(|it| audit["reasons"].to_string().contains(it));
             assert!(is_there || is_named || is_cut, "{call:?} is not named: {audit:#}");
             assert!(is_there || call.is_excused || !is_sound, "{call:?} is gone: {audit:#}");
         }

@@ -18,7 +18,7 @@ use cmtp_client::audit::summary::SummaryCheck;
 use cmtp_client::audit::summary::bloom::wrong_filters;
 use cmtp_client::audit::{
     Audit, AuditError, AuditOptions, AuditReport, AuditVerdict, Decisions, has_private_keys, keep,
-    keep_archived, keep_loss, read_key_list,
+    keep_archived, keep_end, keep_loss, read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
@@ -334,7 +334,9 @@ impl Verify {
         }
         // Only a checkpoint without findings, from a trusted node, becomes the next audit's baseline.
         if let Some((home, checkpoint)) = home.zip(result.checkpoint.as_ref()) {
-            let mut stored = keep(home, &node, checkpoint);
+            let end = result.summary.period.end;
+            let mut stored =
+                keep(home, &node, checkpoint).and_then(|()| keep_end(home, &node, checkpoint, end));
             if bucket::is_url(Path::new(&self.source)) {
                 stored = stored.and_then(|()| keep_archived(home, &node, checkpoint));
             }
