@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cmtp_spec::{EntryType, SECOND};
+use cmtp_spec::{EntryType, Opcode, SECOND};
 
 use crate::audit::calls::CallFacts;
 use crate::audit::period::Timeline;
@@ -22,7 +22,7 @@ use crate::receipt::Entry;
 pub enum GapKind {
     /// Its entries have left the journal. This kind counts entries, some of which may be older than the period.
     Pruned,
-    /// It is a write in the node that has expired under a recorded `retention.versions`.
+    /// It is a write to State that has expired under `retention.versions`, before `retention.age`.
     OldVersion,
     /// It has expired.
     Expired,
@@ -89,23 +89,46 @@ pub struct RecordedSettings {
     pub withholding: Vec<Withholding>,
 }
 
+/// A set of entries that grows by ranges of any length.
+#[derive(Clone, Debug, Default)]
+struct EntrySet {
+    short: BitSet,
+    long: IndexRanges,
+}
+
+impl EntrySet {
+    fn insert(&mut self, range: RangeInclusive<u64>) {
+        match range.end().saturating_sub(*range.start()) < LONG_RANGE {
+            true => range.for_each(|it| self.short.insert(it)),
+            false => self.long.insert(range),
+        }
+    }
+
+    fn contains(&self, index: u64) -> bool {
+        self.short.contains(index) || self.long.contains(index)
+    }
+}
+
 /// The marks of all calls so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     timeline: Timeline,
     withholdings: Withholdings,
+    /// The `retention.age` in force.
+    age: Option<Duration>,
     limits_versions: bool,
     /// Each call with a gap.
     marked: BitSet,
     /// The calls that lack a key.
     destroyed: BitSet,
-    /// Those among them that are writes without an intent.
+    /// Those among them that are writes to State. Those have no intent.
     own_writes: BitSet,
     unexplained: BitSet,
     withheld: BitSet,
     /// The entries that an `expired` entry names.
-    expired: BitSet,
-    long_expired: IndexRanges,
+    expired: EntrySet,
+    /// Those among them that only `retention.versions` can have removed, because they were too young.
+    superseded: EntrySet,
     /// The index of each `expired` entry that no later one undercuts, and the age of its youngest call.
     ages: Vec<(u64, u64)>,
     /// The time of the newest entry that a fleet has removed.
@@ -142,7 +165,8 @@ impl Gaps {
     /// Takes a record that lacks a key.
     pub(crate) fn add_destroyed(&mut self, index: u64, record: &Record) {
         self.add_erased(record.begin);
-        if record.begin == index && record.entry.entry_type == EntryType::OUTCOME {
+        let Entry { entry_type, opcode, .. } = record.entry;
+        if record.begin == index && entry_type == EntryType::OUTCOME && opcode == Opcode::SW {
             self.own_writes.insert(index);
         }
     }
@@ -163,8 +187,8 @@ impl Gaps {
 
     fn kind(&self, index: u64) -> GapKind {
         if self.destroyed.contains(index) {
-            match self.expired.contains(index) || self.long_expired.contains(index) {
-                true if self.limits_versions && self.own_writes.contains(index) => {
+            match self.expired.contains(index) {
+                true if self.superseded.contains(index) && self.own_writes.contains(index) => {
                     GapKind::OldVersion
                 }
                 true => GapKind::Expired,
@@ -192,7 +216,8 @@ impl Auditor {
     pub fn configure(&mut self, time: u64, settings: &RecordedSettings) {
         self.gaps.timeline.add_retention(settings.age);
         self.gaps.withholdings.set(time, &settings.withholding);
-        self.gaps.limits_versions |= settings.limits_versions;
+        self.gaps.age = settings.age;
+        self.gaps.limits_versions = settings.limits_versions;
     }
 
     pub(super) fn follow_period(&mut self, index: u64, entry: &Entry) {
@@ -203,11 +228,13 @@ impl Auditor {
     /// [RET-5] Accepts the destroyed keys of the `expired` entry at `index`.
     pub(super) fn accept_expiry(&mut self, index: u64, expiry: Expiry) {
         let gaps = &mut self.gaps;
+        let age = gaps.age.and_then(|it| u64::try_from(it.as_micros()).ok()).unwrap_or(u64::MAX);
+        let young = gaps.timeline.first_from(self.last_time.saturating_sub(age) + 1);
         for range in expiry.pieces.iter().cloned() {
-            match range.end() - range.start() < LONG_RANGE {
-                true => range.for_each(|it| gaps.expired.insert(it)),
-                false => gaps.long_expired.insert(range),
+            if gaps.limits_versions {
+                gaps.superseded.insert(young.max(*range.start())..=*range.end());
             }
+            gaps.expired.insert(range);
         }
         let youngest = expiry.pieces.last().map(|it| *it.end());
         if let Some(youngest) = youngest.filter(|it| !self.base.is_pruned(*it)) {

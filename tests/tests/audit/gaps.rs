@@ -6,8 +6,8 @@ use std::time::UNIX_EPOCH;
 use cmtp_client::audit::{Audit, AuditOptions};
 use cmtp_codec::audit::read_report;
 use cmtp_codec::{Body, Digest, Layer, Salt};
-use cmtp_spec::{Status, Step};
-use cmtp_tests::archive::{Archive, Maker};
+use cmtp_spec::{EntryType, Status, Step};
+use cmtp_tests::archive::{Archive, Maker, Plan};
 use cmtp_tests::mesh::Counter;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Fixture, Home, Node, OutputExt, assert_has, copy, root};
@@ -279,4 +279,34 @@ fn a_copy_that_lacks_known_entries_passes_only_if_it_can_be_an_older_one() {
     });
     assert_eq!(audit_made(&auditor, &older, &[]).0, Some(0));
     assert_eq!(audit_made(&auditor, &future, &[]).1["reasons"], json!(["rolled-back"]));
+}
+
+#[test]
+fn only_a_young_write_to_state_is_an_old_version() {
+    // [AUD-33]
+    for (target, age, kind, code) in [
+        ("0xSW:0x001:color", "90d", "old-version", 0),
+        ("0xSW:0x001:color", "2h", "expired", 5),
+        ("0xEW:news", "90d", "expired", 5),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut maker =
+            Maker::new(&folder.path().join("archive"), Plan { is_archive: true, ..DATA });
+        let origin = maker.origin(target);
+        let index = maker.next_index();
+        let layers =
+            vec![maker.layer(Step::ADMIT), maker.layer(Step::SERVE).with_status(Status::OK)];
+        maker.outcome(origin, layers, None);
+        maker.wait(3 * 3600);
+        let config = format!("[retention]\nage = \"{age}\"\nversions = 1000\n");
+        maker.note(EntryType::CONFIG, config.as_bytes());
+        maker.note(EntryType::EXPIRED, format!("pieces {index}-{index}\n").as_bytes());
+        let archive = maker.finish();
+        let mut keys = fs::read(&archive.keys).unwrap();
+        let start = keys.len() - 64 * usize::try_from(archive.entries - index).unwrap();
+        keys[start..start + 64].fill(0);
+        fs::write(&archive.keys, keys).unwrap();
+        let (exit, view) = audit_made(&Home::empty(), &archive, &["--keys", arg(&archive.keys)]);
+        assert_eq!((exit, &view["gaps"][kind]["count"]), (Some(code), &json!(1)), "{view:#}");
+    }
 }
