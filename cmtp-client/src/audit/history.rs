@@ -59,7 +59,13 @@ impl History {
             if record.entry.is_of_message() && self.differences.0.is_empty() {
                 self.compare(index, time);
             }
-            let Some(changes) = self.settings.read(record) else { continue };
+            let Some(changes) = self.settings.read(record) else {
+                // An unreadable set differs from nothing. The missing keys decide the verdict.
+                if entry_type == EntryType::POLICY {
+                    self.differences.push(Span { index, time, text: String::new() });
+                }
+                continue;
+            };
             match entry_type {
                 EntryType::CONFIG => auditor.configure(time, &self.settings.recorded),
                 _ => self.compare(index, time),

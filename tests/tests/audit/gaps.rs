@@ -136,6 +136,11 @@ fn a_permit_for_a_moment_differs_from_the_agreed_policies() {
         verify(&Home::empty(), &[arg(node.data()), "--pin", &node.did, "--policies", policies])
     };
     assert_eq!(audit(arg(&agreed)).0, Some(0));
+    let archive = home.file("archive");
+    home.cmtp(["audit", "export", arg(node.data()), arg(&archive)]).succeeded();
+    let without_keys = [arg(&archive), "--pin", &node.did, "--policies", arg(&agreed)];
+    let (exit, view) = verify(&Home::empty(), &without_keys);
+    assert_eq!((exit, &view["reasons"]), (Some(5), &json!(["no-keys"])), "{view:#}");
     let forbid = agreed.join("forbid.cedar");
     fs::write(&forbid, "forbid (principal, action, resource);").unwrap();
     assert_has(audit(arg(&agreed)).1["first"]["text"].as_str().unwrap(), &["removed forbid.cedar"]);
