@@ -1,5 +1,6 @@
 //! Re-evaluation of a node's policy decisions: `cmtp-spec/spec/23-policies.md`, section Audit.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +32,8 @@ pub struct Decisions {
     subjects: Subjects,
     peers: PeerRights,
     indirect: IndirectTargets,
+    /// The digests of the sets that have decided a call.
+    pub(super) used: BTreeSet<Digest>,
     /// The index after the last commit.
     next: u64,
 }
@@ -111,6 +114,8 @@ impl Decisions {
             return auditor.skip_decision(index);
         };
         self.subjects.learn(&links);
+        let admits = links.iter().filter(|it| it.step() == Step::ADMIT);
+        self.used.extend(admits.filter_map(|it| it.layer()?.digest(FieldIndex::POLICY_DIGEST)));
         let (evaluation, admit) = if is_served(piece.entry.opcode, links.iter().map(Link::step)) {
             (self.evaluate_served(&links), SERVED_ADMIT)
         } else {

@@ -81,7 +81,9 @@ impl Audit {
             check_age(&mut self.auditor, now, max_age);
         }
         let start = self.auditor.period(now).start;
-        self.history.findings(start).for_each(|it| self.auditor.find(it));
+        if let Some(decisions) = &self.decisions {
+            self.history.findings(start, &decisions.used).for_each(|it| self.auditor.find(it));
+        }
         Ok(())
     }
 }

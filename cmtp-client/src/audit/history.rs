@@ -1,9 +1,11 @@
 //! The changes of a node's settings and policies, and their comparison with the agreed policies.
 
-use cmtp_codec::PolicyFiles;
+use std::collections::BTreeSet;
+
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::Commit;
-use cmtp_spec::EntryType;
+use cmtp_codec::{Digest, Entry, PolicyFiles};
+use cmtp_spec::{EntryType, Opcode};
 
 use crate::audit::settings::{Settings, file_changes};
 
@@ -32,6 +34,12 @@ pub(super) struct History {
     differences: Spans,
     /// The text of the files that the node has added to each set.
     own_files: Spans,
+    /// The first entry that is or may have been a call, other than one to IAM, such as the listener's login.
+    first_call: Option<u64>,
+    /// The index and the digest of each earlier set.
+    early_sets: Vec<(u64, Digest)>,
+    /// The index after the last commit.
+    next: u64,
 }
 
 /// Texts that each apply from an entry until the next one.
@@ -53,6 +61,7 @@ impl History {
     /// Reads a commit that `auditor` checks next.
     pub(super) fn read(&mut self, commit: &Commit, auditor: &mut Auditor) {
         for (index, record) in (commit.first..).zip(&commit.pieces) {
+            self.follow_start(index, &record.entry);
             let entry_type = record.entry.entry_type;
             let time = record.entry.time;
             // Before its first `policy` entry, a node has no policies.
@@ -78,8 +87,14 @@ impl History {
     }
 
     /// [POL-20] Returns a finding for each set that was in force from `start` on, and is no agreed one.
-    pub(super) fn findings(&self, start: u64) -> impl Iterator<Item = Finding> {
-        let spans = self.differences.since(start);
+    ///
+    /// `used` has the digests that admit layers name. A call can be recorded after its set was replaced.
+    pub(super) fn findings(
+        &self,
+        start: u64,
+        used: &BTreeSet<Digest>,
+    ) -> impl Iterator<Item = Finding> {
+        let spans = self.differences.since(start).filter(move |it| !self.is_unused(it, used));
         spans.map(|it| Finding::at(it.index, What::OtherPolicies(it.text.clone())))
     }
 
@@ -98,10 +113,37 @@ impl History {
         changes
     }
 
+    fn follow_start(&mut self, index: u64, entry: &Entry) {
+        if self.first_call.is_some() {
+            return;
+        }
+        let is_call = entry.is_of_message() && !matches!(entry.opcode, Opcode::I | Opcode::IW);
+        // Pruned entries may have been calls.
+        if is_call || index > self.next {
+            self.first_call = Some(self.next);
+        } else if entry.entry_type == EntryType::POLICY {
+            self.early_sets.push((index, entry.seal));
+        }
+        self.next = index.saturating_add(1);
+    }
+
+    /// Returns whether the sets of `span` were replaced before the first call, and have decided nothing.
+    fn is_unused(&self, span: &Span, used: &BTreeSet<Digest>) -> bool {
+        let all = &self.differences.0;
+        let Some(next) = all.get(all.partition_point(|it| it.index <= span.index)) else {
+            return false;
+        };
+        let mut sets =
+            self.early_sets.iter().filter(|(at, _)| (span.index..next.index).contains(at));
+        self.first_call.is_none_or(|first| next.index < first)
+            && !sets.any(|(_, it)| used.contains(it))
+    }
+
     fn compare(&mut self, index: u64, time: u64) {
         let recorded = &self.settings.policies;
         let is_own = |name: &str| OWN_FILES.contains(&name);
-        let all = self.agreed.iter().map(|it| file_changes(it, recorded, |name| !is_own(name)));
+        let all =
+            self.agreed.iter().map(|it| file_changes(it, recorded, "lacks", |name| !is_own(name)));
         let Some(closest) = all.min_by_key(Vec::len) else { return };
         self.differences.push(Span { index, time, text: closest.join(", ") });
         let own = recorded.iter().filter(|(name, _)| is_own(name)).map(|(name, text)| {

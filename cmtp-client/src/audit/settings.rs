@@ -32,7 +32,7 @@ impl Settings {
             record.hidden.content(&entry.seal).filter(|it| Digest::of(it) == entry.seal)?;
         if entry.entry_type == EntryType::POLICY {
             let policies = PolicyFiles::from_listing(&content).unwrap_or_default();
-            let changes = file_changes(&self.policies, &policies, |_| true);
+            let changes = file_changes(&self.policies, &policies, "removed", |_| true);
             self.policies = policies;
             return Some(changes);
         }
@@ -52,9 +52,12 @@ impl Settings {
 }
 
 /// Describes each file that differs between two sets of policies, among those for whose name `counts` holds.
+///
+/// `absent` is the verb for a file that only `old` has.
 pub(super) fn file_changes(
     old: &PolicyFiles,
     new: &PolicyFiles,
+    absent: &str,
     counts: impl Fn(&str) -> bool,
 ) -> Vec<String> {
     let old = BTreeMap::from_iter(old.iter());
@@ -62,7 +65,7 @@ pub(super) fn file_changes(
     let names = BTreeSet::from_iter(old.keys().chain(new.keys()).copied());
     let change = |name: &str| match (old.get(name), new.get(name)) {
         (None, _) => Some(format!("added {name}")),
-        (_, None) => Some(format!("removed {name}")),
+        (_, None) => Some(format!("{absent} {name}")),
         (old, new) => (old != new).then(|| format!("changed {name}")),
     };
     names.into_iter().filter(|name| counts(name)).filter_map(change).collect()

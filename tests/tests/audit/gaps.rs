@@ -5,9 +5,9 @@ use std::time::UNIX_EPOCH;
 
 use cmtp_client::audit::{Audit, AuditOptions};
 use cmtp_codec::audit::read_report;
-use cmtp_codec::{Body, Digest, Layer, Salt};
+use cmtp_codec::{Body, Digest, Layer, PolicyFiles, Salt};
 use cmtp_spec::{EntryType, Status, Step};
-use cmtp_tests::archive::{Archive, Maker, Plan};
+use cmtp_tests::archive::{Archive, Judged, Maker, Plan};
 use cmtp_tests::mesh::Counter;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Fixture, Home, Node, OutputExt, assert_has, copy, root};
@@ -143,7 +143,7 @@ fn a_permit_for_a_moment_differs_from_the_agreed_policies() {
     assert_eq!((exit, &view["reasons"]), (Some(5), &json!(["no-keys"])), "{view:#}");
     let forbid = agreed.join("forbid.cedar");
     fs::write(&forbid, "forbid (principal, action, resource);").unwrap();
-    assert_has(audit(arg(&agreed)).1["first"]["text"].as_str().unwrap(), &["removed forbid.cedar"]);
+    assert_has(audit(arg(&agreed)).1["first"]["text"].as_str().unwrap(), &["lacks forbid.cedar"]);
     fs::remove_file(forbid).unwrap();
 
     let recorded = |count| {
@@ -313,5 +313,53 @@ fn only_a_young_write_to_state_is_an_old_version() {
         fs::write(&archive.keys, keys).unwrap();
         let (exit, view) = audit_made(&Home::empty(), &archive, &["--keys", arg(&archive.keys)]);
         assert_eq!((exit, &view["gaps"][kind]["count"]), (Some(code), &json!(1)), "{view:#}");
+    }
+}
+
+const ALL: &str = "@id(\"all\") permit (principal, action, resource);";
+
+/// Returns the set that has the one agreed file, and `more`.
+fn set_with(more: &[(&str, &str)]) -> PolicyFiles {
+    let mut files = PolicyFiles::default();
+    for (name, text) in [("all.cedar", ALL)].iter().chain(more) {
+        files.insert(name, text.to_string()).unwrap();
+    }
+    files
+}
+
+/// Adds a call that `set` has permitted.
+fn call_under(maker: &mut Maker, set: &PolicyFiles) {
+    let named = Some("0xS:** all");
+    maker.judged(&Judged {
+        target: "0xS:echo",
+        status: Status::OK,
+        digest: set.digest(),
+        named,
+        name: None,
+    });
+    maker.commit();
+}
+
+/// Audits the journal that `write` generates. The agreed policies are those of `set_with(&[])`.
+fn audit_agreed(home: &Home, more: &[&str], write: impl Fn(&mut Maker)) -> (Option<i32>, Value) {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("all.cedar"), ALL).unwrap();
+    let mut maker = Maker::new(&folder.path().join("data"), DATA);
+    write(&mut maker);
+    audit_made(home, &maker.finish(), &[&["--policies", arg(folder.path())], more].concat())
+}
+
+#[test]
+fn a_set_that_was_replaced_before_the_first_call_is_not_compared() {
+    // [POL-20]
+    let (early, agreed) = (set_with(&[("early.cedar", "// A comment.")]), set_with(&[]));
+    for (deciding, code) in [(&agreed, 0), (&early, 4)] {
+        let (exit, view) = audit_agreed(&Home::empty(), &[], |maker| {
+            maker.note(EntryType::POLICY, &early.listing());
+            maker.note(EntryType::POLICY, &agreed.listing());
+            call_under(maker, deciding);
+        });
+        assert_eq!(exit, Some(code), "{view:#}");
+        assert_has(&view["caveats"].to_string(), &["removed early.cedar"]);
     }
 }
