@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::{Digest, Entry, PolicyFiles};
+use cmtp_policy::derived::is_derived;
 use cmtp_spec::{EntryType, Opcode};
 
 use crate::audit::settings::{Settings, file_changes};
@@ -141,15 +142,17 @@ impl History {
 
     fn compare(&mut self, index: u64, time: u64) {
         let recorded = &self.settings.policies;
-        let is_own = |name: &str| OWN_FILES.contains(&name);
-        let all =
-            self.agreed.iter().map(|it| file_changes(it, recorded, "lacks", |name| !is_own(name)));
+        let all = self
+            .agreed
+            .iter()
+            .map(|it| file_changes(it, recorded, "lacks", |name, text| !is_derived(name, text)));
         let Some(closest) = all.min_by_key(Vec::len) else { return };
         self.differences.push(Span { index, time, text: closest.join(", ") });
-        let own = recorded.iter().filter(|(name, _)| is_own(name)).map(|(name, text)| {
-            let text = String::from_utf8_lossy(text);
-            format!("{name}: {}", Vec::from_iter(text.split_whitespace()).join(" "))
-        });
+        let own =
+            recorded.iter().filter(|(name, text)| is_derived(name, text)).map(|(name, text)| {
+                let text = String::from_utf8_lossy(text);
+                format!("{name}: {}", Vec::from_iter(text.split_whitespace()).join(" "))
+            });
         self.own_files.push(Span { index, time, text: Vec::from_iter(own).join(" ") });
     }
 }
@@ -167,6 +170,3 @@ impl Spans {
         self.0[first..].iter().filter(|it| !it.text.is_empty())
     }
 }
-
-/// The files that a node derives from its configuration, and adds to the operator's.
-const OWN_FILES: [&str; 2] = ["cmtpd-https.cedar", "cmtpd-local-api.cedar"];

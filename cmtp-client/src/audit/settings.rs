@@ -32,7 +32,7 @@ impl Settings {
             record.hidden.content(&entry.seal).filter(|it| Digest::of(it) == entry.seal)?;
         if entry.entry_type == EntryType::POLICY {
             let policies = PolicyFiles::from_listing(&content).unwrap_or_default();
-            let changes = file_changes(&self.policies, &policies, "removed", |_| true);
+            let changes = file_changes(&self.policies, &policies, "removed", |_, _| true);
             self.policies = policies;
             return Some(changes);
         }
@@ -51,24 +51,24 @@ impl Settings {
     }
 }
 
-/// Describes each file that differs between two sets of policies, among those for whose name `counts` holds.
+/// Describes each file that differs between two sets of policies, among those for whose name and text `counts` holds.
 ///
 /// `absent` is the verb for a file that only `old` has.
 pub(super) fn file_changes(
     old: &PolicyFiles,
     new: &PolicyFiles,
     absent: &str,
-    counts: impl Fn(&str) -> bool,
+    counts: impl Fn(&str, &[u8]) -> bool,
 ) -> Vec<String> {
-    let old = BTreeMap::from_iter(old.iter());
-    let new = BTreeMap::from_iter(new.iter());
+    let old = BTreeMap::from_iter(old.iter().filter(|(name, text)| counts(name, text)));
+    let new = BTreeMap::from_iter(new.iter().filter(|(name, text)| counts(name, text)));
     let names = BTreeSet::from_iter(old.keys().chain(new.keys()).copied());
     let change = |name: &str| match (old.get(name), new.get(name)) {
         (None, _) => Some(format!("added {name}")),
         (_, None) => Some(format!("{absent} {name}")),
         (old, new) => (old != new).then(|| format!("changed {name}")),
     };
-    names.into_iter().filter(|name| counts(name)).filter_map(change).collect()
+    names.into_iter().filter_map(change).collect()
 }
 
 /// Returns each setting that makes the journal keep less or more than its default.

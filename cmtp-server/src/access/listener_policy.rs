@@ -6,10 +6,9 @@
 use std::io;
 
 use cmtp_codec::PolicyFiles;
-use cmtp_policy::{Decision, Policies, PolicyError};
-use cmtp_spec::binding;
+use cmtp_policy::{Decision, Policies, PolicyError, derived};
 
-use crate::config::{Config, ConsoleSettings};
+use crate::config::Config;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 
 /// The text of the policy file. It is empty if no API is public.
@@ -17,43 +16,26 @@ use crate::node_keys::{NodeKeys, NodeKeysError};
 pub(crate) struct ListenerPolicy(String);
 
 impl ListenerPolicy {
-    pub(crate) const FILE: &'static str = "cmtpd-https.cedar";
+    pub(crate) const FILE: &'static str = derived::LISTENER_FILE;
 
     pub(crate) fn new(config: &Config, keys: &NodeKeys) -> Result<Self, NodeKeysError> {
         if config.listener_apis().next().is_none() {
             return Ok(Self::default());
         }
         let did = keys.listener_identity()?.did();
-        let permits = config.listener_apis().map(|name| {
-            let root = name.root();
-            format!("@door(\"{name}\")\npermit (principal == Persona::\"{did}\", action, resource in Fqmn::\"{root}\");\n")
-        });
+        let permits = config.listener_apis().map(|api| derived::listener(api, did));
         Ok(Self(permits.fold(Self::of_users(config).0, |all, permit| all + &permit)))
     }
 
     /// [DOR-32] Returns the first part of the policy, which permits the APIs that check their own credentials,
     /// the owner of a local console, and the end of an MCP session.
     pub(crate) fn of_users(config: &Config) -> Self {
-        // Only the listener's users have this tag, so a separate door gains nothing.
-        let tag = binding::AUTH_ATTRIBUTE;
-        let permits = config.apis_with_own_credentials().into_iter().map(|api| {
-            let root = api.root();
-            format!("permit (principal == Persona::\"anonymous\", action, resource in Fqmn::\"{root}\")\nwhen {{ principal.hasTag(\"{tag}\") }};\n")
-        });
+        let permits = config.apis_with_own_credentials().into_iter().map(derived::own_credentials);
         let local = config.console.as_ref().filter(|it| it.address().is_some());
-        let owner = local.map(|console| {
-            let root = console.api.root();
-            format!(
-                "permit (principal == Persona::\"{}\", action, resource in Fqmn::\"{root}\");\n",
-                ConsoleSettings::OWNER
-            )
-        });
+        let owner = local.map(|console| derived::console_owner(&console.api));
         // [MCP-22] The route checks that the session is the user's.
-        let tag = binding::DOOR_USER;
         let sessions = config.public_apis().filter_map(|api| {
-            let target = api.mcp.as_ref()?.session_target(&api.name)?;
-            let target = target.target();
-            Some(format!("permit (principal, action == Action::\"write\", resource == Fqmn::\"{target}\")\nwhen {{ principal.hasTag(\"{tag}\") }};\n"))
+            Some(derived::session_end(api.mcp.as_ref()?.session_target(&api.name)?.target()))
         });
         Self(permits.chain(owner).chain(sessions).collect())
     }

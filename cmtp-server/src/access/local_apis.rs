@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cmtp_codec::http::ApiName;
-use cmtp_policy::{Policies, PolicyError, read_policy_folder};
+use cmtp_policy::{Policies, PolicyError, derived, read_policy_folder};
 
 /// Loads the policies in `dir`, and adds a `permit` for each of `apis` that they do not name.
 ///
@@ -18,17 +18,12 @@ pub(super) fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, Po
         own.doors().iter().any(|door| door.api == *api)
             || own.resources().any(|resource| resource.strip_prefix(&root).is_some_and(is_inside))
     };
-    let open = apis.iter().filter(|api| !is_named(api));
-    let open: Vec<_> = open.map(|api| format!("Fqmn::\"{}\"", api.root())).collect();
+    let open = Vec::from_iter(apis.iter().filter(|api| !is_named(api)).cloned());
     if open.is_empty() || !own.are_asked() {
         return Ok(own);
     }
-    let permit = format!(
-        "@id(\"{POLICY_ID}\")\npermit (principal, action, resource) when {{ resource in [{}] }};\n",
-        open.join(", ")
-    );
     let mut files = read_policy_folder(dir)?;
-    files.insert(LOCAL_POLICY_FILE, permit)?;
+    files.insert(LOCAL_POLICY_FILE, derived::local_apis(&open))?;
     Policies::of(&files).map_err(|error| error.in_folder(dir))
 }
 
@@ -43,5 +38,5 @@ pub(super) fn log_if_open(policies: &Policies) {
     }
 }
 
-pub(crate) const LOCAL_POLICY_FILE: &str = "cmtpd-local-api.cedar";
-pub(super) const POLICY_ID: &str = "cmtpd-local-api";
+pub(crate) const LOCAL_POLICY_FILE: &str = derived::LOCAL_FILE;
+pub(super) const POLICY_ID: &str = derived::LOCAL_ID;

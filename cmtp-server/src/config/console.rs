@@ -31,7 +31,7 @@ impl ConsoleSettings {
     /// The address of `cmtpd serve --console` without a value.
     pub const DEFAULT: &'static str = "127.0.0.1:9435";
     /// The user who logs in with `cmtpd console`.
-    pub const OWNER: &'static str = "console/owner";
+    pub const OWNER: &'static str = cmtp_policy::derived::CONSOLE_OWNER;
     /// The file in the data directory with the link that logs that user in.
     pub const LINK_FILE: &'static str = "console.html";
 

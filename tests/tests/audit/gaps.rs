@@ -363,3 +363,33 @@ fn a_set_that_was_replaced_before_the_first_call_is_not_compared() {
         assert_has(&view["caveats"].to_string(), &["removed early.cedar"]);
     }
 }
+
+#[test]
+fn a_file_is_not_exempt_by_its_name_alone() {
+    // [POL-20]
+    let local = "@id(\"cmtpd-local-api\")\npermit (principal, action, resource) when { resource in [Fqmn::\"0xS:a\", Fqmn::\"0xS:b\"] };\n";
+    // Earlier releases wrote these too.
+    let https = r#"permit (principal == Persona::"anonymous", action, resource in Fqmn::"0xS:own")
+when { principal.hasTag("auth") };
+permit (principal == Persona::"console/owner", action, resource in Fqmn::"0xS:console");
+permit (principal, action == Action::"write", resource == Fqmn::"0xS:tools:mcp:session")
+when { principal.hasTag("door-user") };
+@door("orders")
+permit (principal == Persona::"did:key:z6MkwQVdaDGEjhhx293QLZnmC1vNEA5LFNqUoBKxMKCrQwq5", action, resource in Fqmn::"0xS:orders");
+"#;
+    let permit = "permit (principal, action, resource);\n";
+    for (name, text, code) in [
+        ("cmtpd-local-api.cedar", local, 0),
+        ("cmtpd-local-api.cedar", permit, 4),
+        ("cmtpd-local-api.cedar", local.replace("0xS:b", "0xS").as_str(), 4),
+        ("cmtpd-https.cedar", https, 0),
+        ("cmtpd-https.cedar", format!("{https}{permit}").as_str(), 4),
+        ("cmtpd-https.cedar", https.replace("mcp:session", "pay").as_str(), 4),
+        ("other.cedar", https, 4),
+    ] {
+        let listing = set_with(&[(name, text)]).listing();
+        let (exit, view) =
+            audit_agreed(&Home::empty(), &[], |it| it.note(EntryType::POLICY, &listing));
+        assert_eq!(exit, Some(code), "{text}: {view:#}");
+    }
+}

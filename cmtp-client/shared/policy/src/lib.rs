@@ -14,6 +14,8 @@ mod cedar;
 #[path = "cedar_disabled.rs"]
 mod cedar;
 mod decider;
+#[doc(hidden)]
+pub mod derived;
 mod directory;
 mod door;
 mod error;
