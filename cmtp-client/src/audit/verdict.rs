@@ -43,7 +43,7 @@ impl AuditVerdict {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReportCheck<'a> {
-    /// The report's own verdict, unless there is an objection.
+    /// The report's own verdict, unless an objection makes it worse.
     pub verdict: AuditVerdict,
     /// The reason why the report's own verdict does not count.
     pub objection: Option<&'static str>,
@@ -75,6 +75,9 @@ impl<'a> ReportCheck<'a> {
             (Some(it), Some(stated)) if it.version == SignedReport::VERSION => (stated, None),
             _ => (Consistent, Some("the report needs a newer version of this program")),
         };
+        // An objection never improves the report's own verdict.
+        let verdict =
+            stated.filter(|it| verdict == Consistent && !it.has_passed()).unwrap_or(verdict);
         Self { verdict, objection, report }
     }
 }

@@ -103,6 +103,9 @@ fn a_report_has_its_period_and_counts_only_with_its_auditor() {
     let text = fs::read_to_string(&outdated).unwrap();
     assert_has(&text, &[&format!("\nuntil {}\n", view["last_time"]), "\ncaveat an older copy"]);
     fs::write(&changed, text.replace("verdict consistent", "verdict sound")).unwrap();
+    let failed = auditor.file("failed");
+    let stale = ["--max-age", "1h", "--report", arg(&failed)];
+    assert_eq!(audit_made(&auditor, &new, &stale).0, Some(4));
     let older = root().join("tests/tests/audit/report-v0.txt");
     let signer = read_report(include_str!("report-v0.txt")).unwrap().signer.to_string();
     for (report, pin, code, verdict) in [
@@ -110,6 +113,7 @@ fn a_report_has_its_period_and_counts_only_with_its_auditor() {
         (&sound, Some(&auditor.did), 0, "sound"),
         (&outdated, Some(&auditor.did), 5, "consistent"),
         (&sound, None, 5, "consistent"),
+        (&failed, None, 4, "invalid"),
         (&sound, Some(&did), 4, "invalid"),
         (&changed, Some(&auditor.did), 4, "invalid"),
     ] {

@@ -4,7 +4,7 @@ use std::io;
 
 use anyhow::anyhow;
 use clap::ColorChoice;
-use cmtp_client::audit::{AuditVerdict, ReportCheck};
+use cmtp_client::audit::ReportCheck;
 use cmtp_codec::fleet::Pin;
 use cmtp_view::value;
 use serde_json::json;
@@ -35,8 +35,8 @@ pub(super) fn verify(
         "version": report.map(|it| it.version),
         "lines": lines,
     }))?;
-    let is_rejected = verdict == AuditVerdict::Invalid && objection.is_some();
-    let Some(report) = report.filter(|_| !is_rejected) else {
+    let Some(report) = report.filter(|it| auditors.is_empty() || auditors.contains(&it.signer))
+    else {
         let objection = objection.unwrap_or_default();
         return Err(Failure::invalid(anyhow!("{file}: invalid: {objection}")));
     };
