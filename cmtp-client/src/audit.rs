@@ -39,7 +39,7 @@ use std::time::Duration;
 use cmtp_codec::audit::{Auditor, Check, Finding, Lookahead, Unchecked, What};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::log::{Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle};
-use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
+use cmtp_codec::{Entry, KeyList, PolicyFiles, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 use cmtp_view::Expectations;
 
@@ -281,7 +281,9 @@ impl Audit {
         let number = end.map(|(number, _)| number);
         context.seen = stored.into_iter().filter(|it| Some(it.number) == number).collect();
         let is_log_trusted = checkpoint.as_ref().is_some_and(|it| options.trusts_log(it));
-        let history = History::new(decisions.iter().flat_map(Decisions::agreed).collect());
+        let agreed = Vec::from_iter(decisions.iter().flat_map(Decisions::agreed));
+        context.agreed = agreed.iter().map(PolicyFiles::digest).collect();
+        let history = History::new(agreed);
         let mut audit = Self {
             node,
             auditor,

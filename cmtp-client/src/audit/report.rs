@@ -7,7 +7,7 @@ mod skipped;
 use cmtp_codec::audit::{Finding, GapKind, Restore, Summary, Unchecked};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
-use cmtp_codec::{KeyList, PublicKey, Verified};
+use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
 use cmtp_view::value::count;
 
 use crate::audit::checkpoints::Seen;
@@ -54,6 +54,8 @@ pub(super) struct Context {
     pub(super) addresses: Vec<String>,
     pub(super) erasures: Option<u64>,
     pub(super) log_only: bool,
+    /// The digests of the agreed policy sets.
+    pub(super) agreed: Vec<Digest>,
     pub(super) has_private_keys: bool,
     /// The node's state in its fleet.
     pub(super) state: Option<NodeState>,

@@ -397,3 +397,17 @@ permit (principal == Persona::"did:key:z6MkwQVdaDGEjhhx293QLZnmC1vNEA5LFNqUoBKxM
         assert_eq!(exit, Some(code), "{text}: {view:#}");
     }
 }
+
+#[test]
+fn a_report_names_the_agreed_policies() {
+    // [AUD-12]
+    let (auditor, agreed) = (Home::new(), set_with(&[]));
+    let report = auditor.file("report");
+    let (exit, view) = audit_agreed(&auditor, &["--report", arg(&report)], |maker| {
+        maker.note(EntryType::POLICY, &agreed.listing());
+        call_under(maker, &agreed);
+    });
+    let digest = agreed.digest().to_string();
+    assert_eq!((exit, &view["agreed_policies"]), (Some(0), &json!([digest])), "{view:#}");
+    assert_has(&fs::read_to_string(report).unwrap(), &[&format!("\nagreed-policies {digest}\n")]);
+}

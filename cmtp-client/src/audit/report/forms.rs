@@ -29,6 +29,7 @@ impl AuditReport {
         let erased = summary.gaps.get(&GapKind::Erased).map_or(0, |it| it.count);
         lines.push(format!("erasures {erased}"));
         lines.extend(self.gaps().iter().map(|it| format!("gap {} {}", it.kind, it.count)));
+        lines.extend(self.agreed().map(|digest| format!("agreed-policies {digest}")));
         lines.extend(self.context.state.map(|state| format!("fleet {state}")));
         let witnesses = if self.is_witnessed { "required" } else { "not checked" };
         lines.push(format!("witnesses {witnesses}"));
@@ -90,6 +91,7 @@ impl AuditReport {
         json["destroyed_receipts"] = summary.destroyed_calls.iter().map(destroyed).collect();
         json["shortest_expiry_seconds"] = json!(summary.shortest_expiry.map(|it| it.as_secs()));
         json["stolen_keys"] = self.stolen_keys().into_iter().map(stolen).collect();
+        json["agreed_policies"] = self.agreed().collect();
         json["granted"] = calls_json(&summary.granted);
         json["changes"] = self.changes.iter().map(change_json).collect();
         if let Some(it) = summary.pruned {
@@ -102,6 +104,12 @@ impl AuditReport {
             json["state"] = json!(state.as_str());
         }
         json
+    }
+
+    /// [POL-20] Returns the digest of each agreed set, if the recorded ones could be compared with them.
+    fn agreed(&self) -> impl Iterator<Item = String> {
+        let is_read = self.summary.checks.contains(&Check::Messages);
+        self.context.agreed.iter().filter(move |_| is_read).map(ToString::to_string)
     }
 
     fn first_expired(&self) -> Option<u64> {
