@@ -230,6 +230,15 @@ fn an_audit_names_a_stolen_key_and_remembers_it() {
     let key = view["stolen_keys"][0]["key"].as_str().unwrap();
     assert_has(&view["caveats"].to_string(), &[&format!("{key} was declared stolen")]);
     check().exited(5);
+    let page = auditor.file("proof.html");
+    let replay = ["audit", "replay", arg(&proof), "--pin", &node.did];
+    let steps = auditor.cmtp(replay).exited(5).out();
+    assert_has(&steps, &["not authentic: the key that sealed it was replaced"]);
+    auditor.cmtp([&replay[..], &["--html", arg(&page)]].concat()).exited(5);
+    assert_has(
+        &fs::read_to_string(page).unwrap(),
+        &["Not proved: the key that sealed it was replaced"],
+    );
 
     assert_eq!(verify(&caller, &[arg(node.data())]).0, Some(0));
     calls(&Node::start(""), &caller, 1);

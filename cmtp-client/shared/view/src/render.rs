@@ -94,7 +94,7 @@ pub fn tree(replay: &Replay, style: Style) -> String {
         }
     }
     tree.seal(&message.seal);
-    tree.verdict(replay);
+    tree.verdict(replay, None);
     if let Some(caveat) = Postdated::caveat(message) {
         tree.line(&format!("time     {}", tree.paint(Paint::Yellow, caveat)));
     }
@@ -145,6 +145,11 @@ pub fn untrusted_tree(links: &[Link], seal: Option<&Seal>, style: Style) -> Stri
         tree.seal(seal);
     }
     tree.out
+}
+
+/// Returns the `cause` of a consistent verdict, or else a text that fits every cause.
+pub(crate) fn unproved_text(cause: Option<Unproved>) -> String {
+    cause.map_or_else(|| "no trusted key attests the seal".to_owned(), |it| it.to_string())
 }
 
 /// A branch of a tree: a layer, the seal or the verdict.
@@ -319,7 +324,8 @@ impl Tree {
         }
     }
 
-    pub(crate) fn verdict(&mut self, replay: &Replay) {
+    /// `cause` is the reason that the message is not authentic, if a verifier has found one.
+    pub(crate) fn verdict(&mut self, replay: &Replay, cause: Option<Unproved>) {
         let (paint, text) = match (replay.overall_verdict(), &replay.message.seal.keys) {
             (Verdict::Authentic, Some(KeyList { root, .. })) => {
                 (Paint::Green, format!("authentic: {root} promised it"))
@@ -329,10 +335,9 @@ impl Tree {
                 Paint::Yellow,
                 format!("consistent, not authentic: {}", Unproved::ProcessViolation),
             ),
-            (Verdict::Consistent, _) => (
-                Paint::Yellow,
-                "consistent, not authentic: nothing ties the seal to a trusted node".to_owned(),
-            ),
+            (Verdict::Consistent, _) => {
+                (Paint::Yellow, format!("consistent, not authentic: {}", unproved_text(cause)))
+            }
         };
         let verdict = self.paint(paint, &text);
         self.branches.push(Branch { title: format!("verdict  {verdict}"), items: Vec::new() });

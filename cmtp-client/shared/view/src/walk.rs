@@ -7,17 +7,25 @@ use cmtp_spec::Step;
 
 use crate::layers::LayerGrades;
 use crate::render::{Branch, NAME_WIDTH, Paint, Style, Tree};
+use crate::report::{Exchange, Unproved};
 use crate::value;
 
 /// Renders a verified message as one text per step: each layer, the seal and the verdict.
 ///
 /// Message content is escaped, so the result is safe to print on a terminal.
 pub fn walk(replay: &Replay, style: Style) -> Vec<String> {
-    branches(replay, style).iter().map(text).collect()
+    branches(replay, None, style).iter().map(text).collect()
+}
+
+impl Exchange {
+    /// Like [`walk`], and names the reason that the exchange is not authentic.
+    pub fn walk(&self, style: Style) -> Vec<String> {
+        branches(&self.replay, self.unproved, style).iter().map(text).collect()
+    }
 }
 
 /// Returns a branch for each step.
-pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
+pub(crate) fn branches(replay: &Replay, cause: Option<Unproved>, style: Style) -> Vec<Branch> {
     let mut tree = Tree::new(style);
     let (message, mut chain) = (&replay.message, Chain::default());
     let grades = LayerGrades::of(replay);
@@ -50,7 +58,7 @@ pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
             String::from_utf8_lossy(proof).lines().map(value::printable).collect::<Vec<_>>();
         tree.note("proof", &lines.join(" | "));
     }
-    tree.verdict(replay);
+    tree.verdict(replay, cause);
     tree.branches
 }
 

@@ -87,7 +87,7 @@ pub(super) fn timeline(replay: &Replay) -> Markup {
 }
 
 fn rows<'a>(replay: &'a Replay, spans: &[Span]) -> Vec<Row<'a>> {
-    let mut branches = branches(replay, Style::Plain);
+    let mut branches = branches(replay, None, Style::Plain);
     // The last branch is the verdict.
     branches.pop();
     let (attestation, count) = (Attestation::of(replay), branches.len());

@@ -7,9 +7,9 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::open_journal;
-use cmtp_client::{Existing, walk, write_whole};
+use cmtp_client::{Existing, write_whole};
 use cmtp_spec::limits;
-use cmtp_view::{Exchange, evaluate, page_with_download};
+use cmtp_view::{Exchange, evaluate};
 use serde_json::json;
 
 use crate::commands::audit::execute::execute;
@@ -103,7 +103,7 @@ impl Replay {
 
     fn print_steps(&self, exchange: &Exchange, color: ColorChoice) -> anyhow::Result<()> {
         let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
-        let mut steps = walk(&exchange.replay, terminal::style(&io::stdout(), color));
+        let mut steps = exchange.walk(terminal::style(&io::stdout(), color));
         let notes = display::known_node(exchange).into_iter().chain(exchange.full_caveats());
         if let Some(verdict) = steps.last_mut() {
             verdict.extend(notes.map(|note| format!("    {note}\n")));
@@ -121,7 +121,7 @@ impl Replay {
 /// Writes the page for the `exchange` in `file`, which has `bytes`.
 fn write_page(path: &Path, exchange: &Exchange, file: &str, bytes: &[u8]) -> anyhow::Result<()> {
     terminal::check_output("--html", path)?;
-    let page = page_with_download(&exchange.replay, &download_name(file), bytes);
+    let page = exchange.page_with_download(&download_name(file), bytes);
     let written = write_whole(path, page.as_bytes(), Existing::Replace);
     written.map_err(|error| anyhow!("{}: {error}", path.display()))
 }
