@@ -150,10 +150,11 @@ impl AuditReport {
         };
         let until =
             if time < u64::MAX { format!(" up to {}", value::time(time)) } else { String::new() };
-        let mut all = vec![Caveat::new(&format!(
+        let text = format!(
             "not checked: the period{until}, because the node has pruned {} of its first {index} entries",
             index - kept
-        ))];
+        );
+        let mut all = Vec::from_iter((kept < index).then(|| Caveat::new(&text)));
         if has_lost_checkpoints {
             let text = "not checked: that the log continues your earlier checkpoints, because the \
                         node has pruned their hashes";
