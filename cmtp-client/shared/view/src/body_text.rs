@@ -16,7 +16,7 @@ use cmtp_codec::http::media_type;
 use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
-use crate::body_text::events::Events;
+use crate::body_text::events::{Events, Guess};
 pub use crate::body_text::parts::BodyPart;
 pub(crate) use crate::body_text::parts::{Envelope, HEADERS_END, has_transfer_encoding, messages};
 pub use crate::body_text::shapes::{JoinedEvents, JoinedText};
@@ -142,6 +142,11 @@ impl BodyText {
         Some(&self.events.joined).filter(|joined| !joined.texts.is_empty())
     }
 
+    /// Returns the texts that the events of any stream may add up to.
+    pub(crate) fn guessed(&self) -> impl Iterator<Item = &str> {
+        self.events.guessed.iter().filter_map(Guess::continued)
+    }
+
     /// Returns why this is not the whole body.
     pub const fn gap(&self) -> Option<&TextGap> {
         self.gap.as_ref()
@@ -160,7 +165,8 @@ impl BodyText {
     ) -> bool {
         let converted = self.converted.iter().map(|converted| &converted.text);
         let joined = self.events.joined.texts.iter().map(|joined| &joined.text);
-        let texts = converted.chain(joined).chain(&self.events.guessed).map(String::as_bytes);
+        let guessed = self.events.guessed.iter().map(|guess| &guess.text);
+        let texts = converted.chain(joined).chain(guessed).map(String::as_bytes);
         let mut readings = [self.decoded()].into_iter().chain(texts);
         let mut matches = |bytes: &[u8]| {
             let converted = self.form_charset.map(|it| it.decode_without_bom_handling(bytes).0);

@@ -9,8 +9,9 @@ use percent_encoding::percent_decode;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Plus {
     Space,
-    /// A space, except in an address such as `jo+ann@example.com`. A form would have escaped its `@`.
-    SpaceOutsideAddress,
+    /// A space only in a value of a query or a form, and not in an address such as `jo+ann@example.com`. A form
+    /// would have escaped its `@`.
+    SpaceInParameter,
 }
 
 /// Returns whether `matches` accepts the bytes as they are, or after any step of unescaping.
@@ -41,12 +42,22 @@ pub(crate) fn unescaped(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 fn spaced(bytes: &[u8], plus: Plus) -> Vec<u8> {
     let mut spaced = bytes.to_vec();
-    let mut is_in_address = false;
-    for byte in spaced.iter_mut().rev() {
+    let mut is_in_value = false;
+    for byte in &mut spaced {
         match *byte {
-            b'@' => is_in_address = plus == Plus::SpaceOutsideAddress,
-            b'+' if !is_in_address => *byte = b' ',
-            other => is_in_address &= other.is_ascii_alphanumeric() || b"-._".contains(&other),
+            b'=' | b'?' => is_in_value = true,
+            b'+' if is_in_value || plus == Plus::Space => *byte = b' ',
+            other => is_in_value &= !other.is_ascii_whitespace() && !b"\"'<>/\\".contains(&other),
+        }
+    }
+    if plus == Plus::SpaceInParameter {
+        let mut is_in_address = false;
+        for (at, byte) in bytes.iter().enumerate().rev() {
+            is_in_address &= byte.is_ascii_alphanumeric() || b"-._+\\".contains(byte);
+            is_in_address |= *byte == b'@' || bytes[at..].starts_with(br"\u0040");
+            if is_in_address {
+                spaced[at] = *byte;
+            }
         }
     }
     spaced

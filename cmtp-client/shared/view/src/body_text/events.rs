@@ -17,15 +17,24 @@ pub(super) struct Events {
     /// The texts to show.
     pub(super) joined: JoinedEvents,
     /// The strings of each place. Nobody may have sent them as one text, so they are only searched.
-    pub(super) guessed: Vec<String>,
+    pub(super) guessed: Vec<Guess>,
     /// Whether a limit left parts out.
     pub(super) is_partial: bool,
+}
+
+/// The strings of one place, joined.
+#[derive(Clone, Debug)]
+pub(super) struct Guess {
+    pub(super) text: String,
+    first_length: usize,
+    /// Whether each event has the same string, such as the stream's ID.
+    is_constant: bool,
 }
 
 #[derive(Default)]
 struct Joiner {
     known: KnownTexts,
-    guessed: Vec<String>,
+    guessed: Vec<Guess>,
     /// The position in `guessed` for the hash of each place. A place consists of the event name, the
     /// JSON pointer and the enclosing `index` or `…_index` members.
     positions: HashMap<u64, usize>,
@@ -90,6 +99,22 @@ impl Events {
     }
 }
 
+impl Guess {
+    fn new(part: &str) -> Self {
+        Self { text: part.to_owned(), first_length: part.len(), is_constant: true }
+    }
+
+    fn push(&mut self, part: &str) {
+        self.is_constant &= self.text[..self.first_length] == *part;
+        self.text.push_str(part);
+    }
+
+    /// Returns the text, unless it only repeats one string.
+    pub(super) fn continued(&self) -> Option<&str> {
+        (!self.is_constant).then_some(self.text.as_str())
+    }
+}
+
 impl Joiner {
     fn add_event(&mut self, name: &str, data: &str) {
         let is_structured = data.trim_start().starts_with(['{', '[']);
@@ -145,10 +170,10 @@ impl Joiner {
 
     fn add_part(&mut self, part: &str, place: u64) {
         if let Some(position) = self.positions.get(&place) {
-            self.guessed[*position].push_str(part);
+            self.guessed[*position].push(part);
         } else if self.guessed.len() < PLACES_MAX {
             self.positions.insert(place, self.guessed.len());
-            self.guessed.push(part.to_owned());
+            self.guessed.push(Guess::new(part));
         } else {
             self.is_partial = true;
         }

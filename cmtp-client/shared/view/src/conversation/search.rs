@@ -15,7 +15,7 @@ use cmtp_codec::http::header_name;
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
-use crate::body_text::{LayerFormat, any_reading};
+use crate::body_text::LayerFormat;
 use crate::conversation::decoder::{Decoder, Protocol, Side};
 use crate::conversation::frames::{Event, FrameParser, RESERVED_BIT};
 use crate::conversation::message::MessageKind;
@@ -153,12 +153,7 @@ impl TextSearch {
     }
 
     fn find(&self, value: &[u8]) -> Hit {
-        let mut hit = Hit::Absent;
-        any_reading(value, self.pattern.plus(), &mut |bytes| {
-            hit = hit.max(self.pattern.find(bytes));
-            hit == Hit::Match
-        });
-        hit
+        self.pattern.find_unescaped(value)
     }
 
     /// Searches the body of the next layer. Returns whether that completes a match.

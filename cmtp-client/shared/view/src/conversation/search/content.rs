@@ -70,13 +70,22 @@ impl ContentSearch<'_> {
             hit = hit.max(pattern.find(reading));
             hit == Hit::Match || pattern.is_spent()
         });
-        // A model's next event may continue the word.
-        let joined =
-            body.joined().filter(|_| hit == Hit::Match && pattern.extent != Extent::Anywhere);
-        let texts = joined.into_iter().flat_map(|it| &it.texts);
-        match texts.map(|it| pattern.find(it.text.as_bytes())).max() {
-            Some(Hit::InWord) => Hit::Unclear,
-            _ => hit,
+        let needs_boundary = hit == Hit::Match && pattern.extent != Extent::Anywhere;
+        if needs_boundary && self.may_span_events(body) { Hit::Unclear } else { hit }
+    }
+
+    /// Returns whether the previous or the next event of a stream may continue the word.
+    fn may_span_events(&self, body: &BodyText) -> bool {
+        let find = |text: &str| self.pattern.find_unescaped(text.as_bytes());
+        let known = body.joined().into_iter().flat_map(|it| &it.texts);
+        match known.map(|it| find(&it.text)).max().unwrap_or(Hit::Absent) {
+            Hit::Match => false,
+            Hit::InWord | Hit::Unclear => true,
+            Hit::Absent => body.guessed().any(|text| match find(text) {
+                Hit::Match => false,
+                Hit::InWord | Hit::Unclear => true,
+                Hit::Absent => self.pattern.is_spent(),
+            }),
         }
     }
 

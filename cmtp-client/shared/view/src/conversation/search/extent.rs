@@ -4,9 +4,9 @@ use crate::body_text::unescaped;
 
 /// The place that a text must have among the words around it.
 ///
-/// A word consists of letters, digits and `_`, and of single characters of `-.@+~` between those. So an email address
-/// or an order number is one word. A common file extension is no part of it. An end of the text that is punctuation
-/// needs no boundary.
+/// A word ends at white space, and at the punctuation that surely separates words, such as `,` or `/`. Any other
+/// punctuation joins the letters on its two sides. So an email address or an order number is one word. A common file
+/// extension or `'s` is no part of it. An end of the text that is punctuation needs no boundary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Extent {
@@ -52,30 +52,23 @@ impl Extent {
         let is_in_escape = before.ends_with(b"%")
             && rest.first_chunk().is_some_and(|it: &[u8; 2]| it.iter().all(u8::is_ascii_hexdigit));
         let found = characters(found);
-        let after = characters(&unescaped(&after[..after.len().min(CONTEXT)]));
-        let before = characters(&unescaped(&before[start.saturating_sub(CONTEXT)..]));
-        let mut earlier = before.chars().rev();
-        // As in o'brien@example.com.
-        let is_in_address =
-            found.contains('@') && before.ends_with('\'') && !after.starts_with('\'');
-        if is_in_address {
-            earlier.next();
-        }
-        let later = without_extension(&after).chars();
-        let has_start = !is_in_escape && !self.continues(found.chars().next(), earlier);
-        let has_end = !self.continues(found.chars().next_back(), later);
+        let after = neighbors(&after[..after.len().min(CONTEXT)]);
+        let before = neighbors(&before[start.saturating_sub(CONTEXT)..]);
+        let starts_parameter = before.ends_with('&') && is_parameter(&format!("{found}{after}"));
+        let has_start = starts_parameter
+            || !is_in_escape && !self.continues(found.chars().next(), before.chars().rev());
+        let has_end = after.strip_prefix('&').is_some_and(is_parameter)
+            || !self.continues(found.chars().next_back(), without_suffix(&after).chars());
         (has_start || self == Self::WordEnd) && (has_end || self == Self::WordStart)
     }
 
-    /// Returns whether the word with the character `edge` continues into the characters `beyond` it.
+    /// Returns whether the word with the character `edge` may continue into the characters `beyond` it.
     fn continues(self, edge: Option<char>, mut beyond: impl Iterator<Item = char>) -> bool {
-        let next = beyond.next();
         match Class::of(edge) {
-            Class::Letter if next.is_some_and(|it| JOINERS.contains(it)) => {
-                Class::of(beyond.next()) == Class::Letter
+            Class::Letter => next_class(beyond, WORD_ENDS) == Class::Letter,
+            Class::Unspaced => {
+                self == Self::DelimitedWord && Class::of(beyond.next()) == Class::Unspaced
             }
-            Class::Letter => Class::of(next) == Class::Letter,
-            Class::Unspaced => self == Self::DelimitedWord && Class::of(next) == Class::Unspaced,
             Class::Other => false,
         }
     }
@@ -104,6 +97,47 @@ pub(super) const fn is_binary(byte: u8) -> bool {
     byte.is_ascii_control() && !byte.is_ascii_whitespace()
 }
 
+/// Returns the class of the first letter that comes before white space and before any of `ends`.
+fn next_class(beyond: impl Iterator<Item = char>, ends: &str) -> Class {
+    let is_end = |it: char| it.is_whitespace() || it.is_control() || ends.contains(it);
+    let mut classes = beyond.take_while(|it| !is_end(*it)).map(|it| Class::of(Some(it)));
+    classes.find(|it| *it != Class::Other).unwrap_or(Class::Other)
+}
+
+/// Returns whether `text` begins like a parameter of a query, so that a `&` before it is a separator.
+fn is_parameter(text: &str) -> bool {
+    text.trim_start_matches(|it: char| it.is_alphanumeric() || "-._$[]".contains(it))
+        .starts_with('=')
+}
+
+/// Returns the characters beside a text, without escapes and HTML entities.
+fn neighbors(bytes: &[u8]) -> String {
+    let text = characters(&unescaped(bytes));
+    let mut parts = text.split('&');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let entity = part.split_once(';').and_then(|(name, rest)| Some((entity(name)?, rest)));
+        let (character, rest) = entity.unwrap_or(('&', part));
+        plain.push(character);
+        plain.push_str(rest);
+    }
+    plain
+}
+
+/// Returns the character of an HTML entity. One with an unknown name may be a letter.
+fn entity(name: &str) -> Option<char> {
+    match name.to_ascii_lowercase().as_str() {
+        "amp" => Some('&'),
+        "apos" | "lsquo" | "rsquo" => Some('\''),
+        "gt" | "ldquo" | "lt" | "nbsp" | "quot" | "rdquo" => Some(' '),
+        name if let Some(hex) = name.strip_prefix("#x") => {
+            char::from_u32(u32::from_str_radix(hex, 16).ok()?)
+        }
+        name if let Some(decimal) = name.strip_prefix('#') => char::from_u32(decimal.parse().ok()?),
+        name => name.bytes().all(|it| it.is_ascii_alphanumeric()).then_some('_'),
+    }
+}
+
 /// Reads UTF-8, and any other byte as Latin-1 if it is a letter there.
 fn characters(bytes: &[u8]) -> String {
     let mut text = String::new();
@@ -116,12 +150,14 @@ fn characters(bytes: &[u8]) -> String {
     text
 }
 
-fn without_extension(after: &str) -> &str {
-    EXTENSIONS.iter().find_map(|it| after.strip_prefix(it)).unwrap_or(after)
+fn without_suffix(after: &str) -> &str {
+    SUFFIXES.iter().find_map(|it| after.strip_prefix(it)).unwrap_or(after)
 }
 
 /// The bytes on each side that decide. Two characters fit, even if they are escaped twice.
 pub(super) const CONTEXT: usize = 48;
-const JOINERS: &str = "-.@+~";
+/// The punctuation that surely ends a word.
+const WORD_ENDS: &str = "\"<>/\\?#()[]{},;:|=!«»“”„…–—、。，：；！？「」（）";
 /// None is a top-level domain.
-const EXTENSIONS: [&str; 8] = [".csv", ".html", ".jpg", ".json", ".pdf", ".png", ".txt", ".xml"];
+const SUFFIXES: [&str; 10] =
+    [".csv", ".html", ".jpg", ".json", ".pdf", ".png", ".txt", ".xml", "'s", "’s"];

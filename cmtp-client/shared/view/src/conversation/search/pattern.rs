@@ -6,7 +6,7 @@ use std::sync::Arc;
 use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
-use crate::body_text::Plus;
+use crate::body_text::{Plus, any_reading};
 use crate::conversation::search::budget::SearchBudget;
 use crate::conversation::search::extent::{CONTEXT, Extent, is_binary};
 use crate::conversation::search::terms::Terms;
@@ -92,8 +92,18 @@ impl Pattern {
         if self.extent == Extent::Anywhere || has_space() {
             Plus::Space
         } else {
-            Plus::SpaceOutsideAddress
+            Plus::SpaceInParameter
         }
+    }
+
+    /// Searches a text with and without its escapes.
+    pub(super) fn find_unescaped(&self, text: &[u8]) -> Hit {
+        let mut hit = Hit::Absent;
+        any_reading(text, self.plus(), &mut |bytes| {
+            hit = hit.max(self.find(bytes));
+            hit == Hit::Match
+        });
+        hit
     }
 
     /// Searches one reading of a body or a field. Bytes that are not UTF-8 are also read as Windows-1252,

@@ -255,11 +255,14 @@ const PLACES: &[(&str, &[u8], Place)] = &[
     (ANN, b"ann@example.com", Place::Whole),
     (ANN, b"Write to <ann@example.com>.", Place::Whole),
     (ANN, b"joann@example.com, or ann@example.com.", Place::Whole),
-    (ANN, b"b'ann@example.com'", Place::Whole),
+    (ANN, b"where to='ann@example.com'", Place::Whole),
+    (ANN, b"&lt;ann@example.com&gt;", Place::Whole),
+    (ANN, b"**ann@example.com**, or", Place::Whole),
+    (ANN, b"?to=ann@example.com&amp;page=2", Place::Whole),
     (ANN, b"/users/ann@example.com.json?a", Place::Whole),
     (ANN, br#""to:\nann\u0040example.com\tcc""#, Place::Whole),
     (ANN, b"q=to+ann%40example.com+now", Place::Whole),
-    (ANN, b"next=%253Fto%253Dann%2540example.com%2526a", Place::Whole),
+    (ANN, b"next=%253Fto%253Dann%2540example.com%2526a%253D1", Place::Whole),
     (ANN, "请联系ann@example.com谢谢".as_bytes(), Place::Whole),
     (ANN, b"joann@example.com", Place::End),
     (ANN, b"jo.ann@example.com", Place::End),
@@ -267,6 +270,17 @@ const PLACES: &[(&str, &[u8], Place)] = &[
     (ANN, b"_ann@example.com", Place::End),
     (ANN, b"jo+ann@example.com", Place::End),
     (ANN, b"o'ann@example.com", Place::End),
+    (ANN, b"'o''ann@example.com'", Place::End),
+    (ANN, b"o&#39;ann@example.com", Place::End),
+    (ANN, b"o&#x27;ann@example.com", Place::End),
+    (ANN, b"j&ouml;ann@example.com", Place::End),
+    (ANN, b"href='mailto:o'ann@example.com'", Place::End),
+    (ANN, "o’ann@example.com".as_bytes(), Place::End),
+    (ANN, b"jo--ann@example.com", Place::End),
+    (ANN, b"tom&ann@example.com", Place::End),
+    (ANN, b"/jo+ann%40example.com", Place::End),
+    (ANN, br"jo+ann\u0040example.com", Place::End),
+    (ANN, br"?to=jo+ann\u0040example.com", Place::End),
     (ANN, b"a+b=jo%2Bann%40example.com", Place::End),
     (ANN, br"j\u00f6ann@example.com", Place::End),
     (ANN, b"j\xf6ann@example.com", Place::End),
@@ -283,6 +297,7 @@ const PLACES: &[(&str, &[u8], Place)] = &[
     ("ORD-307", b"ORD-3073", Place::Start),
     ("ORD-307", b"ORD-307-2", Place::Start),
     ("ORD-307", b"ORD-307.pdfx", Place::Start),
+    ("user=ada", b"a=1&user=ada&b=2", Place::Whole),
     ("118", b"118.50", Place::Start),
     ("22", b"%22", Place::End),
     ("Zoë", "Zoë's lamp".as_bytes(), Place::Whole),
@@ -341,12 +356,21 @@ fn a_word_whose_end_is_unknown_is_a_gap() {
     let event = |part: &str| {
         format!("data: {{\"choices\":[{{\"index\":0,\"delta\":{{\"content\":\"{part}\"}}}}]}}\n\n")
     };
+    let tokens = |prefix: &str, parts: &[&str]| {
+        String::from_iter(parts.iter().map(|it| format!("{prefix}{{\"token\":\"{it}\"}}\n\n")))
+    };
     let unclear = (0, Some(SearchGap::UnclearWord));
     for (kind, body, result) in [
         ("application/x-protobuf", "\n\x07ORD-307B\x01a".to_owned(), (1, None)),
         ("application/x-protobuf", "\n\x0bsee ORD-307B\x01a".to_owned(), unclear.clone()),
         ("text/event-stream", event("ORD-307") + &event(" is late"), (1, None)),
-        ("text/event-stream", event("ORD-307") + &event("3"), unclear),
+        ("text/event-stream", event("ORD-307") + &event("3"), unclear.clone()),
+        ("text/event-stream", tokens("data: ", &[" ORD-307", "3"]), unclear.clone()),
+        ("text/event-stream", tokens("data: ", &[" ORD-307", " is late"]), (1, None)),
+        ("text/event-stream", tokens("data: ", &["ORD-307", "ORD-307"]), (1, None)),
+        ("application/x-ndjson", tokens("", &[" ORD-307", "3"]), unclear.clone()),
+        ("text/event-stream", "data: to X\n\ndata: ORD-307\n\n".to_owned(), unclear.clone()),
+        ("text/event-stream", "data: ORD-307\n\ndata: .au\n\n".to_owned(), unclear),
     ] {
         for layers in calls(&[("content-type", kind)], body.as_bytes(), 3) {
             assert_eq!(
