@@ -56,7 +56,9 @@ enum Kind {
 
 impl Subject {
     fn new(text: &str, words: &[&str], kind: Kind) -> Self {
-        let search = TextSearch::any_of(words).extent(Extent::DelimitedWord);
+        let is_target = matches!(kind, Kind::Target(_));
+        let extent = if is_target { Extent::Path } else { Extent::DelimitedWord };
+        let search = TextSearch::any_of(words).extent(extent);
         Self { text: text.to_owned(), kind, search: Some(search) }
     }
 
@@ -339,6 +341,42 @@ mod tests {
         }
         for text in ["", "a:", "a:bc", "0xS:aa:b", "a:b.c", "a:b%41", "a:bé", "a:b@c"] {
             assert!(!is_mentioned("0xS:a:b", text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_path_is_mentioned_only_with_its_whole_last_segment() {
+        // [ERA-10]
+        let subject: Subject = "orders/v1/users/ann".parse().unwrap();
+        let origin = || Layer::new(Step::ORIGIN, PublicKey([0; 32]), 0, Salt([0; 16]));
+        let found = |layer| {
+            let mut mentions = subject.mentions();
+            mentions.push(&Link::Layer(layer));
+            match mentions.finish() {
+                Mention::Found => "found",
+                Mention::Absent => "absent",
+                Mention::Unknown(_) => "listed",
+            }
+        };
+        for (rest, as_own_path, in_body) in [
+            ("", "found", "found"),
+            ("/orders", "found", "found"),
+            (".", "absent", "found"),
+            ("ie", "absent", "absent"),
+            ("%20lee", "absent", "listed"),
+            ("%2Flee", "absent", "listed"),
+            ("'s", "absent", "listed"),
+            (",bob", "absent", "listed"),
+            (":bob", "absent", "listed"),
+            ("王", "absent", "listed"),
+            ("%E7%8E%8B", "absent", "listed"),
+            (".json", "absent", "listed"),
+        ] {
+            let path = format!("/v1/users/ann{rest}");
+            let body = origin().with_body(Salt([0; 16]), format!("{{\"self\":\"{path}\"}}"));
+            assert_eq!(found(body), in_body, "{path}");
+            let field = Field::new(binding::HTTP_PATH, path.clone()).unwrap();
+            assert_eq!(found(origin().with_private(Salt([0; 16]), field)), as_own_path, "{path}");
         }
     }
 

@@ -132,7 +132,7 @@ pub(crate) struct Erase {
     #[arg(long = "for", value_name = "API", requires = "user")]
     api: Option<ApiName>,
     /// With --of, also erase other messages that contain the DID, the target without its opcode, or
-    /// its HTTP path. They are searched as with --text.
+    /// its HTTP path. The last segment must be whole.
     #[arg(long, conflicts_with_all = ["message", "text"])]
     mentions: bool,
     /// With --of, --name or filters, print what would be erased and change nothing.

@@ -12,7 +12,7 @@ mod terms;
 mod tests;
 
 use cmtp_codec::http::header_name;
-use cmtp_codec::{Layer, Link};
+use cmtp_codec::{Field, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
 use crate::body_text::LayerFormat;
@@ -116,7 +116,8 @@ impl TextSearch {
 
     /// Returns whether any field of the layer has the text.
     pub fn is_in_fields(&self, link: &Link) -> bool {
-        link.layer().is_some_and(|layer| layer.fields().any(|field| self.is_in(&field.value)))
+        let mut fields = link.layer().into_iter().flat_map(Layer::fields);
+        fields.any(|field| self.find_in_field(field, &field.value) == Hit::Match)
     }
 
     /// Like [`Self::is_in_fields`], for the fields with a call's content, such as its path, query and
@@ -133,9 +134,18 @@ impl TextSearch {
             if is_target && self.find(&field.value) == Hit::Absent {
                 return None;
             }
-            fields::content(layer, field).map(|it| self.find(it))
+            fields::content(layer, field).map(|it| self.find_in_field(field, it))
         });
         hits.max().unwrap_or(Hit::Absent)
+    }
+
+    /// Searches `value`, which is all or a part of the field's.
+    fn find_in_field(&self, field: &Field, value: &[u8]) -> Hit {
+        let hit = self.find(value);
+        if hit == Hit::Absent || self.pattern.extent != Extent::Path || !fields::is_path(field) {
+            return hit;
+        }
+        if self.pattern.ends_segment(value) { hit } else { Hit::InWord }
     }
 
     /// Returns whether a field that names the user has the text.
@@ -164,6 +174,10 @@ impl TextSearch {
             && matches!(self.find_in_content_fields(link), Hit::InWord | Hit::Unclear)
         {
             SearchGap::InWord.note(&mut self.gap);
+        }
+        if self.pattern.extent == Extent::Path && self.find_in_content_fields(link) == Hit::Unclear
+        {
+            SearchGap::UnclearWord.note(&mut self.gap);
         }
         let Self { pattern, decoder, directions, is_for_node, gap } = self;
         let data = link.layer().and_then(Layer::data);

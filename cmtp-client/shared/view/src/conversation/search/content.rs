@@ -68,7 +68,7 @@ impl ContentSearch<'_> {
         // Each further reading would be made in vain.
         body.any_reading_with(pattern.plus(), |reading| {
             hit = hit.max(pattern.find(reading));
-            hit == Hit::Match || pattern.is_spent()
+            pattern.is_final(hit) || pattern.is_spent()
         });
         let needs_boundary = hit == Hit::Match && pattern.extent != Extent::Anywhere;
         if needs_boundary && self.may_span_events(body) { Hit::Unclear } else { hit }

@@ -22,6 +22,9 @@ pub enum Extent {
     /// Whole words, for an erasure. In a script without spaces, a word ends only where that script does. A text
     /// within a longer word is the gap [`InWord`](crate::SearchGap::InWord).
     DelimitedWord,
+    /// A path or a target whose last segment is whole, for an erasure. Where only a word would end, the text is the
+    /// gap [`UnclearWord`](crate::SearchGap::UnclearWord).
+    Path,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,13 +55,20 @@ impl Extent {
         let is_in_escape = before.ends_with(b"%")
             && rest.first_chunk().is_some_and(|it: &[u8; 2]| it.iter().all(u8::is_ascii_hexdigit));
         let found = characters(found);
+        let has_escape = after.starts_with(b"%");
         let after = neighbors(&after[..after.len().min(CONTEXT)]);
         let before = neighbors(&before[start.saturating_sub(CONTEXT)..]);
         let starts_parameter = before.ends_with('&') && is_parameter(&format!("{found}{after}"));
         let has_start = starts_parameter
             || !is_in_escape && !self.continues(found.chars().next(), before.chars().rev());
         let has_end = after.strip_prefix('&').is_some_and(is_parameter)
-            || !self.continues(found.chars().next_back(), without_suffix(&after).chars());
+            || match self {
+                Self::Path if after.starts_with(separator(found.as_bytes())) => true,
+                Self::Path => next_class(after.chars(), PATH_ENDS) == Class::Other,
+                _ => !self.continues(found.chars().next_back(), without_suffix(&after).chars()),
+            };
+        // An escaped space or slash is a part of its segment.
+        let has_end = has_end && !(self == Self::Path && has_escape);
         (has_start || self == Self::WordEnd) && (has_end || self == Self::WordStart)
     }
 
@@ -67,7 +77,8 @@ impl Extent {
         match Class::of(edge) {
             Class::Letter => next_class(beyond, WORD_ENDS) == Class::Letter,
             Class::Unspaced => {
-                self == Self::DelimitedWord && Class::of(beyond.next()) == Class::Unspaced
+                matches!(self, Self::DelimitedWord | Self::Path)
+                    && Class::of(beyond.next()) == Class::Unspaced
             }
             Class::Other => false,
         }
@@ -95,6 +106,11 @@ impl Class {
 /// Returns whether no text has this byte.
 pub(super) const fn is_binary(byte: u8) -> bool {
     byte.is_ascii_control() && !byte.is_ascii_whitespace()
+}
+
+/// Returns the character between the segments of a path or a target.
+pub(super) fn separator(path: &[u8]) -> char {
+    if path.starts_with(b"/") { '/' } else { ':' }
 }
 
 /// Returns the class of the first letter that comes before white space and before any of `ends`.
@@ -158,6 +174,8 @@ fn without_suffix(after: &str) -> &str {
 pub(super) const CONTEXT: usize = 48;
 /// The punctuation that surely ends a word.
 const WORD_ENDS: &str = "\"<>/\\?#()[]{},;:|=!«»“”„…–—、。，：；！？「」（）";
+/// The punctuation that no segment of a path has without an escape.
+const PATH_ENDS: &str = "\"<>/\\?#";
 /// None is a top-level domain.
 const SUFFIXES: [&str; 10] =
     [".csv", ".html", ".jpg", ".json", ".pdf", ".png", ".txt", ".xml", "'s", "’s"];

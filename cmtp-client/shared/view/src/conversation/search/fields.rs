@@ -24,3 +24,9 @@ pub(super) fn content<'a>(layer: &Layer, field: &'a Field) -> Option<&'a [u8]> {
         }
     }
 }
+
+/// Returns whether the field ends with the call's own path or target.
+pub(super) fn is_path(field: &Field) -> bool {
+    matches!(field.name.index(), Some(FieldIndex::TARGET | FieldIndex::SUBJECT))
+        || field.name.as_str() == binding::HTTP_PATH
+}

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
-use crate::body_text::{Plus, any_reading};
+use crate::body_text::{Plus, any_reading, unescaped};
 use crate::conversation::search::budget::SearchBudget;
-use crate::conversation::search::extent::{CONTEXT, Extent, is_binary};
+use crate::conversation::search::extent::{CONTEXT, Extent, is_binary, separator};
 use crate::conversation::search::terms::Terms;
 
 /// The texts to find, and the rules for a match.
@@ -101,9 +101,25 @@ impl Pattern {
         let mut hit = Hit::Absent;
         any_reading(text, self.plus(), &mut |bytes| {
             hit = hit.max(self.find(bytes));
-            hit == Hit::Match
+            self.is_final(hit)
         });
         hit
+    }
+
+    /// Returns whether no further reading may change `hit`. Without its escapes, a segment may seem to end earlier.
+    pub(super) fn is_final(&self, hit: Hit) -> bool {
+        hit == Hit::Match || hit == Hit::Unclear && self.extent == Extent::Path
+    }
+
+    /// Returns whether one of the texts ends where a segment of `path` does.
+    pub(super) fn ends_segment(&self, path: &[u8]) -> bool {
+        self.finders.iter().map(Finder::needle).any(|text| {
+            let separator = separator(text);
+            let ends = (0..=path.len())
+                .filter(|at| path.get(*at).is_none_or(|it| char::from(*it) == separator));
+            let mut starts = ends.map(|end| &path[..end]);
+            starts.any(|it| it.ends_with(text) || unescaped(it).ends_with(text))
+        })
     }
 
     /// Searches one reading of a body or a field. Bytes that are not UTF-8 are also read as Windows-1252,
@@ -133,7 +149,8 @@ impl Pattern {
                 if self.extent.fits(&bytes, at, length) {
                     return Hit::Match;
                 }
-                hit = Hit::InWord;
+                let is_word = self.extent == Extent::Path && Extent::Word.fits(&bytes, at, length);
+                hit = hit.max(if is_word { Hit::Unclear } else { Hit::InWord });
                 start = next(&at).filter(|_| self.spend(length + 2 * CONTEXT));
             }
         }
