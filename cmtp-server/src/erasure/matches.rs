@@ -33,6 +33,8 @@ pub(super) struct Unsearched {
     pub(super) target: String,
     /// A clause that is safe for a terminal.
     pub(super) reason: String,
+    /// Whether it was searched, and has the text only within a longer word.
+    pub(super) is_in_word: bool,
 }
 
 impl Matches {
@@ -95,7 +97,13 @@ impl Matches {
             ErasureMatch::Unsearched => {
                 let target = read_form(request.target.as_deref().unwrap_or_default());
                 let reason = request.unsearched();
-                self.unsearched.push(Unsearched { entry: request.index, target, reason });
+                let is_in_word = request.has_text_only_in_word();
+                self.unsearched.push(Unsearched {
+                    entry: request.index,
+                    target,
+                    reason,
+                    is_in_word,
+                });
             }
             ErasureMatch::Other => {}
         }

@@ -225,7 +225,12 @@ impl<'a> Plan<'a> {
     fn add_unsearched(&mut self, entry: u64, exchange: &RecordedExchange<'_>, reason: &str) {
         if self.unsearched.last().is_none_or(|last| last.entry != entry) {
             let target = exchange.target.clone();
-            self.unsearched.push(Unsearched { entry, target, reason: reason.to_owned() });
+            self.unsearched.push(Unsearched {
+                entry,
+                target,
+                reason: reason.to_owned(),
+                is_in_word: false,
+            });
         }
     }
 
@@ -292,18 +297,7 @@ impl<'a> Plan<'a> {
                 self.own_records
             ));
         }
-        if !self.unsearched.is_empty() {
-            lines.push(format!(
-                "messages that were not fully searched, kept: {}",
-                self.unsearched.len()
-            ));
-        }
-        for Unsearched { entry, target, reason } in self.unsearched.iter().take(max) {
-            lines.push(format!("  entry {entry}  {}: {reason}", printable(target)));
-        }
-        if self.unsearched.len() > max {
-            lines.push(format!("  and {} more; --dry-run lists all", self.unsearched.len() - max));
-        }
+        lines.extend(self.kept_lines(max));
         if !self.credentials.own.is_empty() {
             lines.push(format!(
                 "included without a name, because no call in the journal shows another user of the credential: {}",
@@ -315,6 +309,32 @@ impl<'a> Plan<'a> {
             lines.push("every contract is asked to remove this person's rows".to_owned());
         }
         lines.join("\n")
+    }
+
+    /// Lists at most `max` messages that were not fully searched, and as many that have only a longer word.
+    fn kept_lines(&self, max: usize) -> Vec<String> {
+        let line = |Unsearched { entry, target, reason, is_in_word }: &Unsearched| {
+            let line = format!("  entry {entry}  {}", printable(target));
+            if *is_in_word { line } else { format!("{line}: {reason}") }
+        };
+        let (in_word, unread): (Vec<_>, Vec<_>) =
+            self.unsearched.iter().partition(|it| it.is_in_word);
+        let mut lines = Vec::new();
+        for (title, messages) in [
+            ("messages that were not fully searched, kept", unread),
+            (
+                "messages with the text only within a longer word, kept without --within-words",
+                in_word,
+            ),
+        ] {
+            let count = messages.len();
+            lines.extend((count > 0).then(|| format!("{title}: {count}")));
+            lines.extend(messages.into_iter().take(max).map(line));
+            lines.extend(
+                (count > max).then(|| format!("  and {} more; --dry-run lists all", count - max)),
+            );
+        }
+        lines
     }
 
     /// Lists at most `max` senders, each with at most `max` entries to check with `cmtp audit show`.

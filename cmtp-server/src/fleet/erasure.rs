@@ -51,6 +51,9 @@ pub struct PlannedMessage {
     /// The reason why it was not fully searched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Whether that reason is only that the text is within a longer word.
+    #[serde(skip)]
+    pub is_in_word: bool,
 }
 
 impl Fleet {
@@ -271,6 +274,7 @@ impl ErasurePlan {
                 target: printable(request.target.as_deref().unwrap_or_default()),
                 sender: printable(&request.sender().unwrap_or_default()),
                 reason: is_unsearched.then(|| request.unsearched()),
+                is_in_word: is_unsearched && request.has_text_only_in_word(),
             });
         }
     }

@@ -181,6 +181,11 @@ impl Request {
         }
     }
 
+    /// Returns whether all of it was searched for whole words, and it has the text only within a longer word.
+    pub fn has_text_only_in_word(&self) -> bool {
+        !self.has_text && self.gap == Some(SearchGap::InWord)
+    }
+
     /// Returns whether a search has found its text in the user's name or attributes, but not in the content.
     pub(crate) fn has_text_only_in_user(&self) -> bool {
         !self.has_text && self.gap == Some(SearchGap::InUser)

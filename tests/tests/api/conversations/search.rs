@@ -213,15 +213,19 @@ fn erasure_by_text_keeps_and_names_the_calls_that_have_only_a_longer_word() {
         ("/jo", "x-to: jo+ann@example.com\r\n", ""),
         ("/au", "", "ann%40example.com.au"),
         ("/bob", "", "bob@example.com"),
+        ("/invoice", "", "%PDF-1.7"),
     ] {
         call(&duplex, &listener, &format!("GET {path}"), headers, body);
     }
     let by_text = ["--text", "ann@example.com", "--yes"];
     let error = erase(&duplex, &by_text).exited(1).err();
-    assert_has(&error, &["3 messages", "0xS:shop:joann: the text is only within a longer word"]);
-    assert_eq!(paths(&duplex), ["/joann", "/jo", "/au", "/bob"]);
-    erase(&duplex, &[&by_text[..], &["--within-words"]].concat()).succeeded();
-    assert_eq!(paths(&duplex), ["/bob"]);
+    let (unread, in_word) =
+        error.split_once("only within a longer word, kept without --within-words: 3\n").unwrap();
+    assert_has(unread, &["not fully searched, kept: 1\n", "0xS:shop:invoice: a body has a PDF"]);
+    assert_has(in_word, &["0xS:shop:joann\n", "4 messages"]);
+    assert_eq!(paths(&duplex), ["/joann", "/jo", "/au", "/bob", "/invoice"]);
+    erase(&duplex, &[&by_text[..], &["--within-words"]].concat()).exited(1);
+    assert_eq!(paths(&duplex), ["/bob", "/invoice"]);
 }
 
 #[test]

@@ -137,12 +137,20 @@ fn describe(plan: &ErasurePlan, max: usize) -> String {
         lines.push(format!("senders, with NODE/ENTRY of their messages: {}", senders.len()));
         lines.extend(limited(senders.iter().map(sender), max));
     }
-    if !plan.unsearched.is_empty() {
+    let (in_word, unread): (Vec<_>, Vec<_>) = plan.unsearched.iter().partition(|it| it.is_in_word);
+    if !unread.is_empty() {
+        lines.push(format!("messages that were not fully searched, kept: {}", unread.len()));
+        lines.extend(limited(unread.into_iter().map(unsearched), max));
+    }
+    if !in_word.is_empty() {
         lines.push(format!(
-            "messages that were not fully searched, kept: {}",
-            plan.unsearched.len()
+            "messages with the text only within a longer word, kept without --within-words: {}",
+            in_word.len()
         ));
-        lines.extend(limited(plan.unsearched.iter().map(unsearched), max));
+        lines.extend(limited(
+            in_word.iter().map(|it| format!("  {}  {}", entry(it), it.target)),
+            max,
+        ));
     }
     if !plan.credentials.is_empty() {
         lines.push(format!(
