@@ -288,7 +288,9 @@ fn describe_copy(erased: &Erased, peers: &PeerList) -> String {
 pub(crate) fn with_exact_filters(option: Arg) -> Arg {
     match option.get_id().as_str() {
         "caller" => option.value_parser(whole_did).help("Only requests from this caller"),
-        "text" => option.value_parser(visible_text),
+        "text" => option.value_parser(visible_text).help(
+            "Only requests with this text as whole words in a path, query, header, body or WebSocket message of either side",
+        ),
         "id" => option
             .value_parser(whole_id)
             .help("Only the message with this ID or link from cmtp-proof"),
