@@ -162,13 +162,14 @@ const scenarios = {
     await user.shows("Show older calls", "#end");
     await search("ord-0471");
     await searched("1 call.");
+    await user.shows("The search matches whole words", "#notes");
     await user.shows(`${(total / 10).toLocaleString("en")} calls could not be fully searched`, "#unsearched");
     assert.deepEqual(await user.texts("#calls .line, #unsearched li"), ["POST /v1/orders"]);
     await user.tap("#unsearched summary");
     await user.shows("a body has a PDF", "#unsearched ul");
     assert.ok((await user.texts("#unsearched li:not(.more)")).every(it => /invoices.*a body has a PDF/.test(it)));
     await checkView("unsearched");
-    assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
+    assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"the search matches whole words.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
 
     // [LOK-8] The first page of many matches has not counted the older calls.
     await search("tea");

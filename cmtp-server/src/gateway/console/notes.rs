@@ -7,11 +7,12 @@ use cmtp_view::value;
 use crate::clock;
 use crate::gateway::console::selection::Selection;
 use crate::gateway::console::tab::Tab;
+use crate::gateway::console::words::Word;
 use crate::storage::journal::Follower;
 
 /// Returns a clause for each kind of such calls.
 pub(super) async fn of(
-    Selection { tab, filter, caller, trace, is_owner, .. }: &Selection,
+    Selection { tab, filter, caller, trace, words, is_owner, .. }: &Selection,
     journal: &Follower,
 ) -> Vec<String> {
     let mut notes = Vec::new();
@@ -51,6 +52,10 @@ pub(super) async fn of(
     if caller.is_some() {
         notes.push(WITH_USER.to_owned());
     }
+    // [LOK-22]
+    if words.iter().any(Word::omits_longer_words) {
+        notes.push(WHOLE_WORDS.to_owned());
+    }
     // [LOK-16]
     if trace.is_some() {
         notes.push(TRACE.to_owned());
@@ -64,6 +69,7 @@ pub(super) async fn of(
 
 const OWNER_ONLY: &str =
     "only the owner sees calls to removed routes here, and calls with a stored credential";
+const WHOLE_WORDS: &str = "the search matches whole words, and omits calls that have the text only within a longer word; for a part, add *, as in ORD-30* or *3001";
 const WITH_USER: &str = "calls that have a user are listed under that user, and not under a DID";
 const TRACE: &str = "callers chose this link with their traceparent, so it proves nothing; a call is missing if that header was not sent, or is withheld";
 const UNNAMED: &str = "calls that failed before the API named their user are listed under a credential, or under anonymous";

@@ -38,6 +38,11 @@ impl Word {
         Self { digits: id_digits(&text), text, extent, status, plain, members: Vec::new() }
     }
 
+    /// Returns whether a wildcard might find more. A whole message ID is no part of a longer one.
+    pub(super) fn omits_longer_words(&self) -> bool {
+        self.extent == Extent::Word && Uuid::try_parse(&self.text).is_err()
+    }
+
     /// Returns the word as it applies to `team`, whose current names a list shows.
     pub(super) fn in_team(&self, team: &Team) -> Self {
         let text = fold_case(&self.text);

@@ -205,7 +205,7 @@ export class List {
     if (this.calls.size > 0 && isLooks(this.api.name)) return showEnd(`${count(this.calls.size, "request")}. ${filters.text ? "Lists without these words may have shown the same calls." : "There are no older ones."}`);
     if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(filters) ? " that match" : ""}${notes.hasGaps ? ", among those that could be searched" : ""}.`);
     if (hasFilters(filters) || currentTrace() || notes.missing.size > 0) {
-      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.text ? WHOLE_WORDS : filters.id && this.hintForId();
+      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.id && this.hintForId();
       return showEnd(make("b", {}, notes.hasGaps ? "No match in the calls that could be searched" : "No call matches"), ...(hint ? [hint] : []));
     }
     if (this.api.removed) return showEnd(make("b", {}, "No calls"));
@@ -258,7 +258,6 @@ function showLive(text) {
   Object.assign(one("#live"), { textContent: text, className: text === "Live" ? "good" : "open" });
 }
 
-const WHOLE_WORDS = "The search matches whole words. For a part, add *, as in ORD-30* or *3001.";
 const PAGE = 50;
 /** Live updates add no rows beyond this. */
 const ROWS_MAX = 1000;

@@ -103,7 +103,20 @@ fn the_box_and_its_downloads_match_whole_words_unless_asked_for_a_part() {
     assert_eq!(found("text=ann@example.com"), "ann joann jo au");
     assert_eq!(found("text=ann@example.com&ignore-case=true&search=ann@example.com"), "ann");
     let (proofs, list) = unzip(&console, "/shop/proofs?search=ann@example.com");
-    assert!(proofs.len() == 1 && list.lines().count() == 2, "{list}");
+    assert!(proofs.len() == 1 && list.lines().count() == 3, "{list}");
+    // [LOK-8]
+    let hint = "the search matches whole words";
+    assert!(list.contains(hint), "{list}");
+    for (query, has_hint) in [
+        ("search=ann@example.com", true),
+        ("search=nobody", true),
+        ("search=*ann*", false),
+        ("search=01a2e9da-a65d-776e-be77-b6a14bf5411e", false),
+        ("text=ann", false),
+    ] {
+        let notes = console.json(&format!("/shop/calls?{query}"))["notes"].to_string();
+        assert_eq!(notes.contains(hint), has_hint, "{query}");
+    }
 }
 
 #[test]
@@ -168,7 +181,7 @@ fn a_result_has_only_matches_and_counts_the_calls_that_it_could_not_search() {
         let call = with(&bob, &format!("GET /invoice.pdf?to=buyer{number}@example.org"));
         console.call_with(call, 200, &[], b"%PDF-1.7");
     }
-    for filter in ["text=zoe@example.com", "search=zoe@example.com"] {
+    for (filter, lines) in [("text=zoe@example.com", 3), ("search=zoe@example.com", 4)] {
         let path = format!("/shop/calls?{filter}");
         let page = console.json(&path);
         assert_eq!(page["unsearched"].as_array().unwrap().len(), 3);
@@ -181,7 +194,10 @@ fn a_result_has_only_matches_and_counts_the_calls_that_it_could_not_search() {
         assert_eq!(["calls", "unsearched"].map(|it| page[it].as_array().unwrap().len()), [0, 3]);
 
         let (proofs, list) = unzip(&console, &format!("/shop/proofs?{filter}"));
-        assert!(proofs.len() == 1 && list.lines().count() == 3 && !list.contains("bob"), "{list}");
+        assert!(
+            proofs.len() == 1 && list.lines().count() == lines && !list.contains("bob"),
+            "{list}"
+        );
         assert!(list.ends_with("not fully searched, and may match: 3\"\r\n"), "{list}");
         assert_eq!(console.get(&format!("{path}&format=csv")).text(), list);
         let only = console.get(&format!("{path}&format=csv&unsearched=only")).text();
