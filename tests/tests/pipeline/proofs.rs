@@ -3,8 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_codec::http::Door;
 use cmtp_codec::{LogInclusion, Message, Unverified, Verdict};
-use cmtp_spec::{FieldIndex, Opcode};
+use cmtp_spec::{FieldIndex, LayerFlags, Opcode};
 use cmtp_tests::authority::Authority;
 use cmtp_tests::{Home, Node, OutputExt, binary, files, python, reserve_port, stdout_of};
 use cmtp_view::value::message_id;
@@ -75,6 +76,12 @@ impl Ways {
             let form = |query: &str| get(&format!("/{tab}/proofs/{name}?{user}{query}"));
             let pane: Value = serde_json::from_slice(&form("format=page")).unwrap();
             assert!(pane["fault"].is_null(), "{line}: {}", pane["fault"]);
+            let is_unread = message.links[0].flags().0 & LayerFlags::BODY_UNREAD.0 != 0;
+            if is_unread && Door::of(&message.links).is_none() {
+                let (header, _) =
+                    pane["article"].as_str().unwrap().split_once("</header>").unwrap();
+                assert!(header.contains("<dt>Caller</dt>"), "{line}: {header}");
+            }
             let in_pane = BASE64.decode(pane["file"]["base64"].as_str().unwrap().as_bytes());
             let in_zip = fs::read(self.home.file(&format!("zip/{name}.cmtp")));
             for (way, file) in

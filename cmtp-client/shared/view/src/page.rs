@@ -13,7 +13,7 @@ mod timeline;
 
 use cmtp_codec::http::Door;
 use cmtp_codec::{Digest, Link, ProcessVerdict, Replay, Verdict};
-use cmtp_spec::FieldIndex;
+use cmtp_spec::{FieldIndex, LayerFlags};
 use data_encoding::BASE64;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
@@ -181,7 +181,9 @@ fn header(replay: &Replay) -> Markup {
     let id = replay.message.origin().and_then(|origin| origin.fixed(FieldIndex::MESSAGE_ID));
     // Without the admit layer, the key may be that of a door.
     let is_direct = replay.door().is_none() && !replay.message.withholds_admission();
-    let caller = links.first().filter(|origin| is_direct && origin.is_signed());
+    // [LAY-2] A request that was rejected before its body has lost its signature.
+    let is_unread = |origin: &Link| origin.flags().0 & LayerFlags::BODY_UNREAD.0 != 0;
+    let caller = links.first().filter(|it| is_direct && (it.is_signed() || is_unread(it)));
     html! {
         header {
             h1 {
@@ -195,7 +197,13 @@ fn header(replay: &Replay) -> Markup {
                     div { dt { "User" } dd { bdi { (printable(user)) } } }
                 }
                 @if let Some(origin) = caller {
-                    div { dt { "Caller" } dd { (text::id(&origin.actor().to_string())) } }
+                    div {
+                        dt { "Caller" }
+                        dd {
+                            (text::id(&origin.actor().to_string()))
+                            @if !origin.is_signed() { span.quiet { " (unproved)" } }
+                        }
+                    }
                 }
                 @if let Some(origin) = links.first() {
                     div { dt { "Sent" } dd { (text::time(origin.time())) } }
