@@ -491,7 +491,7 @@ fn log_that_shrank_or_changed_since_last_audit_is_reported() {
     let (exit, view) = run(&long);
     assert_eq!(exit, Some(0), "it only grew: {view:#}");
     let (exit, view) = run(&short);
-    assert_eq!((exit, &view["known"]), (Some(0), &Value::from(303)), "a copy of before: {view:#}");
+    assert_eq!((exit, &view["known"]), (Some(5), &Value::from(303)), "a copy of before: {view:#}");
     let (exit, view) = run(&fork);
     assert_eq!((exit, first(&view)), (Some(4), (None, "other-root".to_owned())), "{view:#}");
     assert_eq!(run(&long).0, Some(0), "what did not hold is no measure");

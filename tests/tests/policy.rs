@@ -533,8 +533,7 @@ fn audit_finds_decisions_that_contradict_the_policies() {
     ];
     let (folder, did) = left_behind(Some(&policies), &good);
     let (exit, view) = audit(folder.path(), &did, "journal");
-    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(4), Some(5)), "{view:#}");
-    assert_eq!(view["first"]["kind"], "other-policies", "{view:#}");
+    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(5)), "{view:#}");
     // The node's decision, and the kind and layer of the expected finding.
     let bad = [
         (read("0xS:0x001:color", ok, digest, Some("0xS:** reads")), "other-decision", 1),
@@ -574,5 +573,6 @@ fn audit_finds_decisions_that_contradict_the_policies() {
     let given = tempfile::tempdir().expect("a folder");
     fs::write(given.path().join("a.cedar"), format!("{READS}\n{NO_COLOR}")).expect("a file");
     let (exit, view) = audit(folder.path(), &did, given.path().to_str().expect("text"));
-    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(5)), "{view:#}");
+    assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(4), Some(5)), "{view:#}");
+    assert_eq!(view["first"]["kind"], "other-policies", "{view:#}");
 }

@@ -140,7 +140,7 @@ impl Scene {
     pub fn audit(&self) {
         let mut audit = self.home.command();
         audit.args(["audit", "verify", "--pin", &self.node.did, "--policies", "journal"]);
-        stdout_of(audit.arg(self.node.data()));
+        stdout_of(audit.args(["--erasures", "100"]).arg(self.node.data()));
     }
 
     /// Returns whether a decrypted field or body in the journal contains `text`.

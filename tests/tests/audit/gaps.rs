@@ -201,7 +201,7 @@ fn only_a_recorded_setting_explains_withheld_content() {
     let folder = tempfile::tempdir().unwrap();
     let mut maker = Maker::new(folder.path(), DATA);
     let origin = maker.origin("0xSW:0x001:color").with_body(Salt([5; 16]), "blue");
-    let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+    let serve = maker.layer(Step::SERVE).with_status(Status::OK).with_body(Salt([6; 16]), "done");
     let stripped = Layer { body: Body::Withheld(Digest::of(b"a body")), ..serve };
     maker.outcome(origin, vec![maker.layer(Step::ADMIT), stripped], None);
     let archive = maker.finish();

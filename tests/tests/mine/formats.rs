@@ -122,7 +122,7 @@ fn no_line_of_an_archive_or_a_document_runs() {
         assert_ne!(code, Some(0));
         assert_has(&errors, &["line 1", cause]);
     }
-    assert_eq!(scene.cmtp("ls", "0x001", &[]), "");
+    assert_eq!(scene.mined(), "");
 }
 
 #[tokio::test]

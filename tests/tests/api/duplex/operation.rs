@@ -88,10 +88,9 @@ fn a_conversation_outlasts_its_token_and_the_window_of_its_id() {
         assert_eq!(client.response().status(), 200);
         conversation.exchange();
     }
-    let mut audit = duplex.home.command();
-    let report = stdout_of(
-        audit.args(["audit", "verify", "--pin", &duplex.node.did]).arg(duplex.node.data()),
-    );
+    let audit =
+        ["audit", "verify", "--pin", &duplex.node.did, duplex.node.data().to_str().unwrap()];
+    let report = clock.cmtp(&duplex.home, &audit).succeeded().out();
     assert!(report.contains("  open 1\n") && report.contains("  findings 0\n"), "{report}");
 }
 
