@@ -195,7 +195,7 @@ fn the_journal_gets_no_copy_of_an_exported_exchange() {
     assert_eq!(count("two pounds"), 1);
     let calls = shop.home.cmtp(["audit", "search", data(), "--json"]).succeeded().out();
     assert_eq!(calls.matches("0xI:log:proof").count(), 3, "{calls}");
-    shop.audit();
+    shop.audit().succeeded();
 }
 
 #[test]

@@ -133,11 +133,9 @@ impl Shop {
         cmtp_tests::text(&cmtp_tests::http::get(self.site.http, path).unwrap().1)
     }
 
-    pub fn audit(&self) {
+    pub fn audit(&self) -> Output {
         let data = self.node.data().to_str().unwrap();
-        self.home
-            .cmtp(["audit", "verify", data, "--pin", &self.node.did, "--policies", "journal"])
-            .succeeded();
+        self.home.cmtp(["audit", "verify", data, "--pin", &self.node.did, "--policies", "journal"])
     }
 
     /// Stops the node, replaces its data with a backup, and starts it.

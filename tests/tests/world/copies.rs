@@ -279,7 +279,7 @@ fn restored_backup_is_announced_once() {
     assert_eq!(logs(), before);
     // This auditor has not seen the lost entries.
     let (code, text) = person.audit(restored.data(), &restored);
-    assert_eq!(code, Some(0), "{text}");
+    assert_eq!((code, text.contains("restore")), (Some(5), true), "{text}");
 }
 
 #[test]
