@@ -30,7 +30,7 @@ pub(crate) struct ApiSettings {
     pub(crate) mcp: Option<McpEndpoint>,
     /// The query that the MCP endpoint gets.
     pub(crate) mcp_query: Option<String>,
-    /// Whether an MCP server gets the header with which a client resumes a stream. By default it does.
+    /// Whether an MCP server gets the header with which a client resumes a stream. By default it does not.
     pub(crate) resumes_mcp: Option<bool>,
     /// Secret headers besides those that are secret by their name.
     pub(crate) secrets: Vec<String>,

@@ -64,7 +64,7 @@ use crate::upstream::http::connections::Connections;
 use crate::upstream::http::duplex::DuplexRoute;
 use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::grpc::GrpcCall;
-use crate::upstream::http::mcp::{InSession, Resumption, SessionKey};
+use crate::upstream::http::mcp::{InSession, SessionKey};
 use crate::upstream::http::request::{RequestLine, RequestMapper};
 use crate::upstream::http::response::ResponseReader;
 use crate::upstream::http::services::Services;
@@ -81,7 +81,6 @@ pub(crate) struct HttpService {
     api: Option<ApiMapper>,
     /// Set for an MCP route.
     sessions: Option<SessionKey>,
-    resumption: Resumption,
     duplex: DuplexRoute,
     services: Services,
     /// Headers with the service's own credentials.
@@ -218,7 +217,6 @@ impl HttpService {
                 .as_ref()
                 .filter(|api| api.mcp.is_some())
                 .map(|api| SessionKey::new(keys, &api.name)),
-            resumption: Resumption::of(http.api.as_ref()),
             credentials,
             duplex: DuplexRoute {
                 is_signed: signer.is_some(),
@@ -308,7 +306,9 @@ impl HttpService {
         }
         let mut mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
-                self.resumption.apply(&mut headers);
+                if self.api().and_then(|it| it.resumes_mcp) != Some(true) {
+                    mcp::remove_last_event(&mut headers);
+                }
                 let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
                 let knows_caller =
                     request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);

@@ -31,7 +31,7 @@ def results(world, url, revision):
 @pytest.mark.parametrize(("sdk", "revision"), [("typescript-2", CURRENT), ("typescript-2", PREVIOUS), ("python-2", CURRENT), ("typescript-everything", PREVIOUS)])
 def test_the_results_are_those_of_the_server(world, sdk, revision):
     server = Server(world, sdk)
-    node = Node(world, server, "plain = true\nanonymous = true")
+    node = Node(world, server, "plain = true\nanonymous = true", route="mcp-resume = true")
     for who in [("--user", "anonymous"), ("--as", node.persona())]:
         node.cmtpd("policy", "allow", "tools", *who, "--write")
     direct = results(world, server.url, revision)

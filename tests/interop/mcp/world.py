@@ -77,7 +77,7 @@ class Server:
 class Node:
     """A node that serves `server` as the MCP API `tools`."""
 
-    def __init__(self, world, server, https="", tables=""):
+    def __init__(self, world, server, https="", tables="", route=""):
         self.world, self.data, self.proofs = world, world.folder / "data", []
         port = free_port()
         self.origin = f"{'http' if 'plain' in https else 'https'}://localhost:{port}"
@@ -89,6 +89,7 @@ class Node:
             to = "{server.url}"
             public = ["localhost"]
             mcp = "/mcp"
+            {route}
             [https]
             listen = "127.0.0.1:{port}"
             rate = 100000

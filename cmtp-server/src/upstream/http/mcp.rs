@@ -3,7 +3,6 @@
 mod creation;
 mod events;
 mod resumed;
-mod resumption;
 mod session;
 mod tasks;
 mod turn;
@@ -24,7 +23,6 @@ use crate::service::plan::BodyCheck;
 use crate::storage::task_creators::TaskCreators;
 use crate::upstream::fields::bad;
 use crate::upstream::http::mcp::resumed::stop_at_tool_result;
-pub(super) use crate::upstream::http::mcp::resumption::Resumption;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
 pub(super) use crate::upstream::http::mcp::tasks::Tasks;
@@ -215,6 +213,13 @@ pub(super) fn check_ends_session(method: &Method, headers: &HeaderMap) -> Result
         return Err(Refusal::forbidden(detail).without_effect());
     }
     Ok(())
+}
+
+/// [MCP-18] Makes a request open a new stream, because some servers replay other users' events.
+pub(super) fn remove_last_event(headers: &mut HeaderMap) {
+    for name in Vec::from_iter(headers.keys().filter(|it| is_last_event(it)).cloned()) {
+        headers.remove(name);
+    }
 }
 
 fn is_last_event(name: &HeaderName) -> bool {

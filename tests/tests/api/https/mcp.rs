@@ -50,6 +50,10 @@ impl Tools {
         Self::with_config(&config(""))
     }
 
+    fn resuming() -> Self {
+        Self::with_config(&config("mcp-resume = true"))
+    }
+
     fn with_config(config: &str) -> Self {
         let public = Public::with_config(config, None);
         let Scene { node, home, .. } = &public.scene;

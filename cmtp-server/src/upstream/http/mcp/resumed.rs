@@ -105,7 +105,7 @@ const COMPRESSED: &str =
     "the MCP server compressed a resumed stream, although the node asked it not to";
 const NOT_YOURS: &str = "the MCP server replayed the result of a tool that you have not called";
 const SHARED_STORE: &str = "an MCP server replayed a tool's result to a user who has called no tool, so the stream was cut; \
-                            give each session its own event store, or set mcp-resume = false in the route";
+                            give each session its own event store, or remove mcp-resume from the route";
 
 #[cfg(test)]
 mod tests {

@@ -37,7 +37,7 @@ fn assert_cut(tools: &Tools, call: Call) {
 #[test]
 fn a_user_who_has_called_no_tool_gets_no_result_from_a_resumed_stream() {
     // [MCP-16] [MCP-17]
-    let mut tools = Tools::new();
+    let mut tools = Tools::resuming();
     assert_eq!(tools.ada().send(post(&tool_call("refund", ""))).status(), 200);
     // Neither a read nor a denied call counts.
     tools.listener().send(post(&message("ping")));
@@ -57,7 +57,7 @@ fn a_user_who_has_called_no_tool_gets_no_result_from_a_resumed_stream() {
         assert_cut(&tools, resume());
         assert_cut(&tools, Call::new("GET /mcp").header("last_event_id", "1"));
         let node = &mut tools.public.scene.node;
-        node.await_log("or set mcp-resume = false");
+        node.await_log("or remove mcp-resume");
         node.kill();
         if loses_index {
             fs::remove_file(node.data().join("index")).unwrap();
@@ -74,10 +74,9 @@ fn a_user_who_has_called_no_tool_gets_no_result_from_a_resumed_stream() {
 }
 
 #[test]
-fn a_route_can_keep_its_server_from_resuming_streams() {
+fn a_server_resumes_streams_only_if_its_route_says_so() {
     // [MCP-18]
-    const NOTICE: &str = "MCP API shop resumes a stream";
-    for (keys, expected) in [("", 1), ("mcp-resume = true", 1), ("mcp-resume = false", 0)] {
+    for (keys, expected) in [("", 0), ("mcp-resume = true", 1)] {
         let tools = Tools::with_config(&config(keys));
         tools.each_way(|way| {
             assert_eq!(way.send(resume().header("last_event_id", "1")).status(), 200);
@@ -85,9 +84,5 @@ fn a_route_can_keep_its_server_from_resuming_streams() {
             let counts = ["last-event-id", "last_event_id"].map(|it| request.values(it).len());
             assert_eq!(counts, [expected; 2], "{keys}");
         });
-        match keys {
-            "" => drop(tools.public.scene.node.await_log(NOTICE)),
-            _ => tools.public.assert_log_lacks(NOTICE),
-        }
     }
 }

@@ -64,7 +64,7 @@ fn in_metadata(id: &str) -> String {
 #[test]
 fn only_its_creator_can_ask_about_a_task() {
     // [MCP-13] [MCP-14]
-    let tools = Tools::new();
+    let tools = Tools::resuming();
     let ada = tools.ada();
     let bot = tools.listener();
     for (id, call, kind, body) in [
@@ -120,7 +120,7 @@ fn only_its_creator_can_ask_about_a_task() {
 #[test]
 fn a_task_that_two_users_may_have_created_belongs_to_neither() {
     // [MCP-14]
-    let tools = Tools::new();
+    let tools = Tools::resuming();
     let ada = tools.ada();
     let bot = tools.listener();
     let permit =
