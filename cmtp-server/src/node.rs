@@ -231,7 +231,8 @@ impl Node {
         };
         let rules = || std::future::ready(PruneRules::of(&self.pipeline.live().config));
         let warn = |warning| self.set_warning(WarningSubject::Pruning, warning);
-        keep_pruned(&self.pipeline.ledger.journal, rules, storage, warn).await;
+        let repair = |part| self.repair_part(part);
+        keep_pruned(&self.pipeline.ledger.journal, rules, storage, warn, repair).await;
     }
 
     /// Maintains the table of writes once a second. Never returns.

@@ -36,7 +36,14 @@ impl MemberState {
                 }
             }
         };
-        keep_pruned(self.standby.replica.journal(), rules, move || replica.to_prune(), warn).await;
+        // Only the leader writes to the archive.
+        let repair = |part| {
+            if let Some(it) = &*self.leadership.borrow() {
+                it.node.repair_part(part);
+            }
+        };
+        let storage = move || replica.to_prune();
+        keep_pruned(self.standby.replica.journal(), rules, storage, warn, repair).await;
     }
 
     /// Returns the digest and the rules of the newest `config` entry, unless its digest is `known`.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cmtp_client::archive::NodeArchive;
+use cmtp_client::archive::{NodeArchive, Part};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -37,6 +37,8 @@ pub(super) struct Archiving {
     reporter: Option<Arc<Mutex<Reporter>>>,
     interval: Duration,
     pub(super) fleet: Option<Arc<Membership>>,
+    /// The part that the next upload replaces.
+    damaged: Mutex<Option<Part>>,
     /// The reason why the node must stop.
     fatal: watch::Sender<Option<String>>,
 }
@@ -104,6 +106,7 @@ impl Archiving {
             reporter: reporter.map(|it| Arc::new(Mutex::new(it))),
             interval: *interval,
             fleet,
+            damaged: Mutex::new(None),
             fatal: watch::Sender::new(None),
         }))
     }
@@ -171,6 +174,13 @@ impl Node {
             }
         };
         tokio::join!(upload, erase);
+    }
+
+    /// [ARC-11] Has the next upload replace a damaged part.
+    pub(crate) fn repair_part(&self, part: Part) {
+        if let Some(archiving) = &self.archiving {
+            *archiving.damaged.lock() = Some(part);
+        }
     }
 
     /// Waits until the archive shows that the node must stop, and returns the reason.
@@ -368,10 +378,11 @@ impl Node {
             (self.pipeline.iam.keys.get(), self.monitor.archived.load(Ordering::Relaxed));
         let needs_summaries =
             archiving.fleet.is_some() && self.pipeline.live().config.console.is_some();
+        let damaged = archiving.damaged.lock().take();
         let upload = move || {
             let Writer { uploader, sweeper, own, api_keys, uploads } = &mut *writer.lock();
             uploader.needs_summaries = needs_summaries;
-            let uploaded = uploader.upload(known, keys)?;
+            let uploaded = uploader.upload(known, keys, damaged)?;
             KeysAt::upload(&data, own, api_keys)?;
             *uploads += 1;
             if let Some(all) = api_keys.as_deref().filter(|_| uploads.is_multiple_of(KEYS_CHECK)) {

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 import time
+import unittest
 from pathlib import Path
 
 import nats
@@ -157,6 +158,24 @@ class Pruning(Single):
     def assert_complete(self):
         report = self.audit().stdout
         self.assertNotIn(UNCHECKED_PERIOD, report)
+
+
+class OnlyCopy(Pruning):
+    """These are among the default tests."""
+
+    def test_a_damaged_part_is_replaced_before_its_entries_are_pruned(self):
+        # [PRU-2] [ARC-11]
+        self.restart(self.archive_table)
+        self.fill()
+        self.assertEqual(self.node.stop(), 0)
+        records = self.objects("records", "records")[0]
+        intact = self.storage.request("GET", records)
+        self.storage.request("PUT", records, intact[:5000] + bytes(4096) + intact[9096:])
+        self.restart(self.archive_table + RETENTION)
+        wait_for_base(self.node, self.end)
+        self.assert_complete()
+        self.assertIn("the part is damaged", self.node.log.read_text())
+        until("the warnings end", lambda: self.node.health() == "ok\n")
 
 
 class OneNode(Pruning):
@@ -519,3 +538,7 @@ class InAFleet(Console):
         # [AUD-32] The fleet's statement for the retired node does not say whether a call was erased or has expired.
         report = self.audit("--since", "2h", "--erasures", "0", code=5).stdout
         self.assertRegex(report, r"(?s)consistent, \d+ entries, retired.*erased call.*\d+ entries, active")
+
+
+if __name__ == "__main__":
+    unittest.main(buffer=True)

@@ -142,7 +142,7 @@ impl Rewriter {
         tracing::warn!(
             first = part.first,
             end = part.end,
-            "uploaded a part again that was missing from the archive or in cold storage"
+            "uploaded a part again that was missing from the archive, damaged or in cold storage"
         );
         Ok(())
     }

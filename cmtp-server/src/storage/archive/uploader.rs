@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_client::archive::{ArchiveError, NodeArchive, Tag};
+use cmtp_client::archive::{ArchiveError, NodeArchive, Part, Tag};
 use cmtp_codec::journal::Base;
 use cmtp_codec::journal::{Commit, Record};
 use cmtp_journal::base;
@@ -127,10 +127,12 @@ impl Uploader {
 
     /// Uploads some of the entries under the log's last checkpoint. After the last, it publishes the
     /// checkpoint with a proof that it extends the first `known` entries. `keys` are the current ones.
+    /// It also replaces the `damaged` part.
     pub(crate) fn upload(
         &mut self,
         known: u64,
         keys: Arc<NodeKeys>,
+        damaged: Option<Part>,
     ) -> Result<Uploaded, UploadError> {
         self.keys = keys;
         let mut progress = self.progress.take().map_or_else(|| self.take_over(), Ok)?;
@@ -152,6 +154,13 @@ impl Uploader {
             }
         }
         self.erase(&mut progress)?;
+        // [ARC-11]
+        if let Some(part) = damaged.filter(|it| it.end <= progress.tail.merged)
+            && self.rewriter.replace(part, &progress.tail)?
+        {
+            // The journal may lack keys whose notes are not uploaded yet.
+            progress.notes_end = self.journal.durable();
+        }
         let mut has_more = progress.tail.end() < tree.size;
         // [ARC-5] The next checkpoint has the notes of the keys that were already gone.
         let is_whole = !has_more && tree.size >= progress.notes_end.max(1);

@@ -11,6 +11,7 @@ use cmtp_codec::journal::{Base, KeptSegment};
 
 use crate::builtin::evidence::retention::is_worth_compacting;
 use crate::builtin::evidence::retention::kept::Kept;
+use crate::storage::archive::ReadBack;
 use crate::storage::index::Index;
 use crate::storage::journal::Journal;
 use crate::storage::log::TransparencyLog;
@@ -76,8 +77,15 @@ impl Run {
         let end = self.copied_until(old.index..last.end)?;
         let mut base = old.clone();
         let mut kept = Kept::default();
+        let mut copy = self.archive.as_ref().map(|it| ReadBack::new(it, old.index));
         for (entries, time) in expired.into_iter().take_while(|(it, _)| it.end <= end) {
-            let next = match Kept::read(journal, index, entries.start, u64::MAX) {
+            let next = Kept::read(journal, index, entries.start, u64::MAX).and_then(|next| {
+                if let Some(copy) = copy.as_mut().filter(|_| !next.has_unexpired_call) {
+                    copy.confirm(&journal.follow(), entries.end)?;
+                }
+                Ok(next)
+            });
+            let next = match next {
                 Ok(next) if !next.has_unexpired_call => next,
                 Err(error) if base.index == old.index => return Err(error),
                 _ => break,
@@ -86,7 +94,8 @@ impl Run {
             base.index = entries.end;
             base.times.pop_if(|(_, earlier)| *earlier / DAY == time / DAY);
             base.times.push((entries.end, time));
-            if kept.bytes >= KEPT_BYTES {
+            if kept.bytes >= KEPT_BYTES || copy.as_ref().is_some_and(|it| it.parts >= PARTS_AT_ONCE)
+            {
                 break;
             }
         }
@@ -115,7 +124,7 @@ impl Run {
         Ok(segments)
     }
 
-    /// Returns the end of those first `entries` that are under a checkpoint, and in the archive if there is one.
+    /// Returns the end of those first `entries` that are under a checkpoint, and listed in the archive if there is one.
     fn copied_until(&self, entries: Range<u64>) -> io::Result<u64> {
         let end = entries.end.min(self.storage.log.checkpoint().size);
         let Some(archive) = &self.archive else { return Ok(end) };
@@ -201,5 +210,7 @@ pub(super) fn renew_signature(journal: &Journal) -> io::Result<Progress> {
 pub(crate) const KEPT_BYTES: usize = 4 << 20;
 /// The segments that one step removes. Retention waits for a step.
 const SEGMENTS_AT_ONCE: usize = 64;
+/// A step adds no further segment once it has downloaded this many parts, of about 4 MiB each.
+const PARTS_AT_ONCE: usize = 16;
 /// In microseconds.
 const DAY: u64 = 86_400_000_000;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cmtp_client::archive::Part;
 use tokio::time::sleep;
 
 use crate::builtin::evidence::destroy::blocking;
@@ -11,6 +12,7 @@ use crate::builtin::evidence::retention::prune::{Progress, Run, Storage, renew_s
 use crate::builtin::evidence::retention::{HOUR, POLL_INTERVAL, read_clocks, start_clock};
 use crate::clock::micros;
 use crate::config::{ArchiveSettings, Config};
+use crate::storage::archive::DamagedPart;
 use crate::storage::journal::Journal;
 
 /// The settings that pruning depends on.
@@ -35,12 +37,13 @@ impl PruneRules {
 /// Prunes `journal` every hour, after each expiry, and whenever the rules change. Never returns.
 ///
 /// `storage` may block, and returns `None` while the journal must stay as it is. `warn` is given a warning while
-/// pruning fails, and `None` otherwise.
+/// pruning fails, and `None` otherwise. `repair` is given a damaged part of the archive, which pruning waits for.
 pub(crate) async fn keep_pruned<F: Future<Output = PruneRules>>(
     journal: &Arc<Journal>,
     rules: impl Fn() -> F,
     storage: impl Fn() -> io::Result<Option<Storage>> + Send + Sync + 'static,
     warn: impl Fn(Option<String>),
+    repair: impl Fn(Part),
 ) {
     let storage: Arc<StorageFn> = Arc::new(storage);
     let mut steady = start_clock(journal, rules().await.clock_wait).await;
@@ -61,6 +64,10 @@ pub(crate) async fn keep_pruned<F: Future<Output = PruneRules>>(
             let delay = delay.min(RETRY_MAX);
             retry =
                 (!matches!(result, Ok(Progress::Done))).then(|| (Instant::now() + delay, delay));
+            let cause = result.as_ref().err().and_then(io::Error::get_ref);
+            if let Some(damaged) = cause.and_then(|it| it.downcast_ref::<DamagedPart>()) {
+                repair(damaged.part);
+            }
             let warning =
                 |error| format!("expired entries stay on the disk, because pruning fails: {error}");
             warn(result.err().map(warning));
