@@ -21,7 +21,7 @@ use cmtp_client::evidence::ExportFormat;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::{Frame, KeyList, PublicKey, StoredHeader};
-use cmtp_spec::limits;
+use cmtp_spec::{SECOND, limits};
 use cmtp_view::{Expectations, evaluate};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -36,8 +36,9 @@ use crate::gateway::users::proof_request::PREFIX;
 
 /// A store of proofs that names each one for its user.
 ///
-/// [DOR-13] A name begins with the message id in hexadecimal, and ends with a MAC that covers the user.
-/// It thus needs no table, and the public log, which has the id, does not reveal it.
+/// [DOR-13] A name begins with the message id in hexadecimal, and ends with a MAC that covers the user
+/// and [`Owner::since`]. It thus needs no table, and the public log, which has the id, does not reveal it.
+/// The MACs of earlier releases lack that time, so the message's own time decides for their names.
 pub(crate) trait ProofSource: Debug + Send + Sync {
     /// Returns the name of the proof of a response to `owner`, if it has one.
     fn name(&self, response: &Response, owner: &Owner) -> Option<String>;
@@ -77,10 +78,21 @@ pub(crate) trait ProofSource: Debug + Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Owner {
     pub(crate) user: String,
+    /// The time at which the name of an API key was added, in microseconds since 1970, or else 0. It tells the
+    /// user from earlier ones with that name.
+    pub(crate) since: u64,
     /// [DOR-36] The credential of an anonymous caller, which only the API checks.
     pub(crate) credential: Option<ApiCredential>,
     /// The client's address, unless the request is for the console.
     pub(crate) address: Option<IpAddr>,
+}
+
+impl Owner {
+    /// Returns the time of the first message that a link of an earlier release opens. The keys of format 5 and
+    /// older have [`Self::since`] only rounded up to a second.
+    const fn first_message(&self) -> u64 {
+        self.since.saturating_sub(SECOND)
+    }
 }
 
 /// The value of `format` in the query of a link.

@@ -509,7 +509,7 @@ class InAFleet(Console):
         until("the node has the new key", lambda: first.get(self.links[0], again).status != 401)
         found = [self.search("--target", "orders/**", "--text", it) for it in ("an expired call", "a private call", "a new call")]
         self.assertEqual([len(it) for it in found], [0, 0, 2])
-        self.assertEqual([first.get(it, again).status for it in self.links[::2]], [410, 410])
+        self.assertEqual([first.get(it, again).status for it in self.links[::2]], [404, 404])
         self.assertEqual([first.get(it, self.bob).status for it in (self.old[1], self.links[3])], [410, 200])
         self.assertEqual(len(self.calls([first], user="api_key/bob", method="POST")), 2)
         self.wait_for_problems()

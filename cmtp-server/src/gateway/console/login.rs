@@ -122,9 +122,7 @@ impl Console {
         let identity = authenticator.key(key.as_bytes())?;
         visit.line.set_user(&identity.user.id, identity.key_id());
         let reach = match api {
-            Some(api) => {
-                Reach::OwnOfKey { api: api.name.clone(), since: authenticator.since(&hash) }
-            }
+            Some(api) => Reach::OwnOfKey { api: api.name.clone(), since: identity.since() },
             None => Reach::StaffKey,
         };
         let user = Arc::clone(&identity.user);

@@ -44,8 +44,6 @@ pub(crate) struct Authenticator {
     allows_anonymous: watch::Sender<bool>,
     /// Whether the API checks its own credentials.
     leaves_auth: watch::Sender<bool>,
-    /// The time from which each key's name has been its user's, by the key's hash.
-    since: Mutex<HashMap<String, u64>>,
     /// Whether the site is the console.
     is_console: bool,
 }
@@ -63,6 +61,8 @@ struct KnownKey {
     user: Arc<DoorUser>,
     /// Seconds since 1970.
     expires: Option<u64>,
+    /// The time at which the key's name was added, in microseconds since 1970.
+    since: u64,
 }
 
 impl Default for Authenticator {
@@ -78,7 +78,6 @@ impl Default for Authenticator {
             tokens,
             allows_anonymous,
             leaves_auth,
-            since: Mutex::default(),
             is_console: false,
         }
     }
@@ -99,6 +98,7 @@ enum Credential {
     Key {
         hash: String,
         expires: Option<u64>,
+        since: u64,
     },
     /// `expires` is in seconds since 1970. `issuers` have verified the token.
     Token {
@@ -114,6 +114,15 @@ impl Identity {
         match &self.credential {
             Credential::Key { hash, .. } => Some(ApiKey::id_of(hash)),
             Credential::None | Credential::Unchecked | Credential::Token { .. } => None,
+        }
+    }
+
+    /// [DOR-13] [LOK-5] Returns the time from which the user's name has been theirs, in microseconds since 1970.
+    /// It is 0 unless the credential is an API key.
+    pub(crate) const fn since(&self) -> u64 {
+        match self.credential {
+            Credential::Key { since, .. } => since,
+            Credential::None | Credential::Unchecked | Credential::Token { .. } => 0,
         }
     }
 
@@ -241,11 +250,6 @@ impl Authenticator {
         self.keys.borrow().contains_key(hash)
     }
 
-    /// Returns the time from which the name of the key with this `hash` has been its user's.
-    pub(crate) fn since(&self, hash: &str) -> u64 {
-        self.since.lock().get(hash).copied().unwrap_or(u64::MAX)
-    }
-
     /// Returns the first bearer token of a configured provider, or else the first of any kind.
     fn chosen_token<'a>(&self, headers: &'a HeaderMap) -> Result<Option<&'a str>, Problem> {
         let [first, second] = &[header::PROXY_AUTHORIZATION, header::AUTHORIZATION];
@@ -274,8 +278,8 @@ impl Authenticator {
                     let _or_stopped = leaves_auth.wait_for(|it| !it).await;
                     "the node now checks the credentials of this API's callers"
                 }
-                Credential::Key { hash, expires } => {
-                    let own = KnownKey { user: identity.user, expires };
+                Credential::Key { hash, expires, since } => {
+                    let own = KnownKey { user: identity.user, expires, since };
                     let changed = async {
                         match keys.wait_for(|it| it.get(&hash) != Some(&own)).await {
                             Ok(keys) if keys.contains_key(&hash) => KEY_CHANGED,
@@ -327,11 +331,13 @@ impl Authenticator {
     }
 
     fn set_keys(&self, keys: &[ApiKey]) {
-        let known = |key: &ApiKey| KnownKey { user: key.user().into(), expires: key.expires() };
+        let known = |key: &ApiKey| KnownKey {
+            user: key.user().into(),
+            expires: key.expires(),
+            since: key.since(),
+        };
         let new: HashMap<_, _> =
             keys.iter().map(|key| (key.secret_hash().to_owned(), known(key))).collect();
-        *self.since.lock() =
-            keys.iter().map(|key| (key.secret_hash().to_owned(), key.since())).collect();
         let old = self.keys.send_replace(new.clone());
         for (hash, key) in
             old.iter().filter(|(hash, _)| !new.contains_key(*hash)).take(ApiKey::LOGGED_MAX)
@@ -354,7 +360,7 @@ impl Authenticator {
             || unknown_key(format!("{UNKNOWN_KEY}, which is malformed; send the whole key"));
         let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(malformed)?;
         let known = self.keys.borrow().get(&hash).cloned();
-        let Some(KnownKey { user, expires }) = known else {
+        let Some(KnownKey { user, expires, since }) = known else {
             // A 401 would tell the client to discard a key that may be valid.
             if self.file.lock().as_ref().is_some_and(|file| file.error().is_some()) {
                 return Err(Problem::unavailable("the server can't read its API keys"));
@@ -370,7 +376,7 @@ impl Authenticator {
             ))
             .with_word(ErrorWord::KeyExpired));
         }
-        Ok(Identity { user, credential: Credential::Key { hash, expires } })
+        Ok(Identity { user, credential: Credential::Key { hash, expires, since } })
     }
 
     pub(crate) async fn token(

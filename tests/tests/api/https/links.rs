@@ -199,6 +199,21 @@ fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
     public.scene.audit();
 }
 
+#[test]
+fn a_name_that_is_added_again_opens_no_earlier_link() {
+    // [DOR-13]
+    let mut public = Public::new("");
+    let earlier = public.link(&public.call("POST /a").body("private"));
+    public.key = add_key(&public.scene.node, &["ada", "--next"]);
+    public.proof(&earlier);
+    public.scene.node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
+    public.key = add_key(&public.scene.node, &["ada"]);
+    for query in ["", "?partial", "?format=tlog-proof"] {
+        assert_eq!(public.get(&format!("{earlier}{query}")).status(), 404, "{query}");
+    }
+    public.proof(&public.link(&public.call("POST /a")));
+}
+
 /// Returns the reason that the stream in a proof was cut.
 fn cut_because(public: &Public, link: &str) -> String {
     until("the stream has ended", || (public.get(link).status() == 200).then_some(()));
@@ -220,8 +235,8 @@ fn the_proof_of_a_stream_that_the_operator_cut_is_authentic_and_says_so() {
         assert!(cut_because(&public, &link).contains("the node has replaced"));
     }
     let streams = open(&public);
-    public.scene.node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
-    public.key = add_key(&public.scene.node, &["ada"]);
+    public.key = add_key(&public.scene.node, &["ada", "--next"]);
+    public.scene.node.cmtpd(&["api-key", "remove", "ada", "--old"]).succeeded();
     for (stream, link) in streams {
         stream.client.assert_broken();
         assert!(cut_because(&public, &link).contains("the API key was removed"));
