@@ -2,21 +2,24 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use cmtp_tests::clock::Clock;
 use cmtp_tests::http::Service;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, reserve_port, root, stdout_of};
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, OutputExt, reserve_port, root, stdout_of};
 
 use super::client::Call;
 use super::scene::{Scene, request, upstream_metric};
 
 /// Makes `NAME.pem` and `NAME.key` in the usual way, which marks the certificate as an authority.
-fn self_signed(home: &Home, name: &str, is_expired: bool) {
+fn self_signed(home: &Home, name: &str, end: Option<SystemTime>) {
     let mut params = rcgen::CertificateParams::new(["shop.internal".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, name);
-    if is_expired {
-        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    if let Some(end) = end {
+        params.not_after = end.into();
     }
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
@@ -34,7 +37,11 @@ fn self_signed(home: &Home, name: &str, is_expired: bool) {
 fn a_route_has_its_own_trust_name_and_certificate_and_errors_name_their_cause() {
     let files = Home::empty();
     for name in ["server", "client", "other", "expired"] {
-        self_signed(&files, name, name == "expired");
+        self_signed(
+            &files,
+            name,
+            (name == "expired").then(|| SystemTime::now() - Duration::from_secs(86_400)),
+        );
     }
     let start = |name: &str| {
         let mut server = Command::new("node");
@@ -86,10 +93,45 @@ fn a_route_has_its_own_trust_name_and_certificate_and_errors_name_their_cause() 
     );
 }
 
+#[test]
+fn no_session_is_resumed_after_its_certificate_has_expired() {
+    // The server speaks TLS 1.3 if it requires a client certificate, and else TLS 1.2.
+    for count in [2, 3] {
+        let files = Home::empty();
+        self_signed(&files, "server", Some(SystemTime::now() + Duration::from_secs(120)));
+        self_signed(&files, "client", None);
+        let [ca, server_key, cert, key] =
+            ["server.pem", "server.key", "client.pem", "client.key"].map(|it| files.file(it));
+        let mut server = Command::new("node");
+        server.arg(root().join("tests/tests/api/tls.mjs"));
+        let server = Service::start(server.args(&[&ca, &server_key, &cert][..count]));
+        let address = format!("127.0.0.1:{}", reserve_port());
+        let config = format!(
+            "[[route]]\napi = 'shop'\nto = 'https://127.0.0.1:{}'\npublic = ['*']\n\
+             tls = {{ server-name = 'shop.internal', ca = {ca:?}, cert = {cert:?}, key = {key:?} }}\n\
+             [https]\nlisten = '{address}'\nplain = true\n",
+            server.port()
+        );
+        let clock = Clock::new();
+        let data = tempfile::tempdir().unwrap();
+        let node = clock.start(data.path(), &config).unwrap();
+        let api_key = node.cmtpd(&["api-key", "add", "ada", "--for", "shop"]).succeeded().out();
+        let bearer = format!("Bearer {}", api_key.trim());
+        let call = Call::new("GET /resumed").header("authorization", &bearer);
+        until("a session is resumed", || {
+            (call.try_to(&address).ok()?.text() == "true").then_some(())
+        });
+        // A ticket lasts for at least five minutes.
+        clock.set("+130");
+        let response = call.try_to(&address).unwrap();
+        assert!(response.status() == 503 && response.text().contains("has expired"), "{response}");
+    }
+}
+
 #[tokio::test]
 async fn a_self_signed_certificate_in_ssl_cert_file_is_trusted() {
     let files = Home::empty();
-    self_signed(&files, "server", false);
+    self_signed(&files, "server", None);
     let mut server = Command::new("node");
     server.arg(root().join("tests/tests/api/tls.mjs"));
     let server = Service::start(server.args(["server.pem", "server.key"].map(|it| files.file(it))));

@@ -28,6 +28,7 @@ use crate::config::{HttpRoute, HttpRouteError, HttpServer};
 use crate::proxy::optional_proxy;
 use crate::upstream::http::duplex::RequestBody;
 use crate::upstream::http::socket::{self, Endpoint, ReadAfterReset};
+use crate::upstream::http::tls::ResumingConnector;
 use crate::upstream::http::upload::BodyEnd;
 use crate::upstream::http::{tls, tunnel};
 
@@ -153,7 +154,7 @@ pub(super) struct Server {
 
 #[derive(Clone)]
 enum ServerAddress {
-    Tcp { host: String, port: u16, tls: Option<(TlsConnector, ServerName<'static>)> },
+    Tcp { host: String, port: u16, tls: Option<(ResumingConnector, ServerName<'static>)> },
     Unix(PathBuf),
 }
 
@@ -184,7 +185,7 @@ impl Server {
         let (address, authority) = match server {
             HttpServer::Tcp { host, port, authority, .. } => {
                 let name = ServerName::try_from(server_name.unwrap_or(host).to_owned());
-                let tls = tls.map(|tls| Ok((tls.clone(), name?))).transpose();
+                let tls = tls.map(|tls| Ok((ResumingConnector::new(tls), name?))).transpose();
                 let tls = tls.map_err(|_: InvalidDnsNameError| HttpRouteError::Url)?;
                 (ServerAddress::Tcp { host: host.clone(), port: *port, tls }, authority.as_str())
             }
@@ -227,7 +228,7 @@ impl Server {
     /// Gives the server a store of TLS sessions of its own. Servers with one name reject each other's tickets.
     pub(super) fn with_own_tickets(mut self) -> Self {
         if let ServerAddress::Tcp { tls: Some((connector, _)), .. } = &mut self.address {
-            *connector = tls::with_new_tickets(connector);
+            *connector = connector.with_new_tickets();
         }
         self
     }
@@ -291,8 +292,7 @@ impl Server {
                         return handshake(stream, version, Scheme::HTTP, is_streamed).await;
                     };
                     let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
-                    let stream =
-                        tls.with_alpn(vec![alpn.to_vec()]).connect(name.clone(), stream).await?;
+                    let stream = tls.connect(name.clone(), alpn, stream).await?;
                     is_unconfirmed =
                         stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
                     handshake(stream, version, Scheme::HTTPS, is_streamed).await

@@ -3,15 +3,80 @@
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_base::tls;
+use cmtp_pki::Certificate;
+use parking_lot::Mutex;
 use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, CertificateError, ClientConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, HandshakeKind};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
+use crate::clock::{Micros, now_seconds};
 use crate::config::TlsFiles;
 use crate::upstream::http::tickets::Tickets;
+
+/// A connector that resumes sessions until a certificate of theirs expires. A resumed handshake verifies
+/// none, and gets new tickets.
+#[derive(Clone)]
+pub(super) struct ResumingConnector(Arc<Mutex<Arc<Sessions>>>);
+
+/// One store of sessions. It is replaced as a whole, because open connections may still add tickets.
+struct Sessions {
+    connector: TlsConnector,
+    /// The last second since 1970 in which all certificates of these sessions are valid.
+    valid_until: AtomicU64,
+}
+
+impl ResumingConnector {
+    pub(super) fn new(settings: &TlsConnector) -> Self {
+        Self(Arc::new(Mutex::new(Sessions::new(settings))))
+    }
+
+    /// Returns a connector with the same settings, and an empty store of sessions.
+    pub(super) fn with_new_tickets(&self) -> Self {
+        Self::new(&self.0.lock().connector)
+    }
+
+    pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        name: ServerName<'static>,
+        alpn: &[u8],
+        stream: S,
+    ) -> io::Result<TlsStream<S>> {
+        let now = now_seconds();
+        let sessions = self.sessions_at(now);
+        let stream =
+            sessions.connector.with_alpn(vec![alpn.to_vec()]).connect(name, stream).await?;
+        let connection = stream.get_ref().1;
+        if connection.handshake_kind() != Some(HandshakeKind::Resumed) {
+            let chain = connection.peer_certificates().unwrap_or_default();
+            sessions.valid_until.fetch_min(last_valid_second(chain, now), Ordering::Relaxed);
+        }
+        Ok(stream)
+    }
+
+    fn sessions_at(&self, now: u64) -> Arc<Sessions> {
+        let mut current = self.0.lock();
+        if now > current.valid_until.load(Ordering::Relaxed) {
+            *current = Sessions::new(&current.connector);
+        }
+        Arc::clone(&current)
+    }
+}
+
+impl Sessions {
+    fn new(settings: &TlsConnector) -> Arc<Self> {
+        let mut config = ClientConfig::clone(settings.config());
+        config.resumption = Resumption::store(Arc::new(Tickets::default()));
+        let connector = TlsConnector::from(Arc::new(config));
+        Arc::new(Self { connector, valid_until: AtomicU64::new(u64::MAX) })
+    }
+}
 
 /// Builds a connector that trusts the route's certificates, or else the system's or those in
 /// `SSL_CERT_FILE`.
@@ -24,11 +89,13 @@ pub(super) fn connector(files: TlsFiles) -> Result<TlsConnector, rustls::Error> 
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-/// Returns a connector with the same settings, and an empty store of sessions.
-pub(super) fn with_new_tickets(connector: &TlsConnector) -> TlsConnector {
-    let mut config = ClientConfig::clone(connector.config());
-    config.resumption = Resumption::store(Arc::new(Tickets::default()));
-    TlsConnector::from(Arc::new(config))
+/// Returns the end of a chain that was verified in the second `now`, or 0 if that is unknown.
+fn last_valid_second(chain: &[CertificateDer<'_>], now: u64) -> u64 {
+    let ends = chain
+        .iter()
+        .map(|der| Some(Micros(Certificate::from_der(der).ok()?.not_after()).seconds()));
+    // Some servers also send an expired certificate, which the verification has not used.
+    ends.filter(|end| end.is_none_or(|it| it >= now)).min().flatten().unwrap_or(0)
 }
 
 /// Returns the cause and the fix of a handshake that failed with `error`. They name no host, so a

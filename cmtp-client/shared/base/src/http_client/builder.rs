@@ -28,6 +28,8 @@ pub fn client_builder(
         None => trusting_system()?,
     };
     let mut tls = tls.with_no_client_auth();
+    // A resumed session would outlast the server's certificate.
+    tls.resumption = rustls::client::Resumption::disabled();
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
     let choose =
         move |url: &Url| Some(proxy.proxy_for(url.as_str()).ok()??.secret_url().to_owned());
