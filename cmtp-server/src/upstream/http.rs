@@ -192,10 +192,8 @@ impl HttpService {
             Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value))
         });
         let credentials = Vec::from_iter(credentials);
-        let external = http.api.as_ref().filter(|api| api.is_external);
-        let is_external = external.is_some();
-        let sent =
-            external.map(|api| SentSecrets::of(&credentials, &api.secrets)).unwrap_or_default();
+        let is_external = http.api.as_ref().is_some_and(|api| api.is_external);
+        let sent = SentSecrets::of(&credentials, http.api.as_ref());
         let by_secret = |secret: String| {
             Signer::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), node)
         };

@@ -39,6 +39,8 @@ pub(super) enum HttpFailure {
     InvalidStatus,
     /// The response has a transfer coding other than `chunked`.
     TransferCoding,
+    /// The body of a successful response has a credential that the route sends.
+    Echo,
     /// The service responded with this status, and stopped reading before an upload's end.
     EarlySuccess(StatusCode),
 }
@@ -106,6 +108,9 @@ impl HttpFailure {
                 "the service responded with {} and stopped reading before the end of the upload; it must read the whole body first",
                 status.as_u16()
             )),
+            Self::Echo => unusable(
+                "the service's response has the route's credential, which no caller may get",
+            ),
             Self::InvalidStatus => unusable("the service's status is not a valid HTTP status"),
         }
     }

@@ -38,7 +38,7 @@ pub(super) struct ResponseReader {
     pub(super) refusals_have_no_effect: bool,
     /// Whether the service is another party's API.
     pub(super) is_external: bool,
-    /// The credentials that an external service gets.
+    /// The credentials that the service gets.
     pub(super) sent: SentSecrets,
     pub(super) api: Option<Arc<Api>>,
 }
@@ -133,8 +133,11 @@ impl ResponseReader {
             }
             (Err(failure), None) => return Err(failed(failure)),
             (Ok(ResponseBody::Complete { data, .. }), None) => {
-                let is_echo =
-                    head.status.is_redirection() && self.sent.is_in_body(&data, &head.headers);
+                let is_echo = self.sent.is_in_body(&data, &head.headers);
+                // A success without its body would pass for the service's result.
+                if is_echo && !head.status.is_redirection() {
+                    return Err(failed(HttpFailure::Echo));
+                }
                 let has_body = !has_no_body && !is_echo && head.status != StatusCode::NO_CONTENT;
                 Ok(Reply { body: has_body.then_some(data), ..reply })
             }
@@ -154,7 +157,9 @@ impl ResponseReader {
             }
         };
         extras.secrets = secrets;
-        reply
+        let mut reply = reply?;
+        reply.segments = reply.segments.take().map(|it| self.sent.guard(it, !request.is_write));
+        Ok(reply)
     }
 
     /// Checks the head of a response from `origin`, and returns the headers that pass.
@@ -194,12 +199,12 @@ impl ResponseReader {
         Ok(headers)
     }
 
-    /// [HTP-47] [HTP-50] Removes the headers of a provider's response that no caller may get.
+    /// [HTP-47] [HTP-50] Removes the headers of a response that no caller may get.
     pub(super) fn remove_unfit(&self, headers: &mut HeaderMap) {
         if self.is_external {
             external::remove_site_rules(headers);
-            self.sent.remove_from(headers);
         }
+        self.sent.remove_from(headers);
     }
 
     /// Returns the fields with which the node describes a response from `origin`.

@@ -378,6 +378,36 @@ fn a_providers_echo_of_its_key_reaches_neither_the_caller_nor_the_journal() {
 }
 
 #[test]
+fn a_successful_response_with_the_routes_credential_fails_on_every_route() {
+    // [HTP-50]
+    const KEY: &str = "sk-0123456789/a";
+    let files = Home::empty();
+    let file = files.file("key");
+    fs::write(&file, format!("Bearer {KEY}")).unwrap();
+    for kind in ["", "external = true"] {
+        let public =
+            Public::hosted(&format!("{kind}\nsend = {{ authorization = {{ file = {file:?} }} }}"));
+        let headers = [("x-echo", KEY), ("connection", "close")];
+        for (body, status) in [("fine".to_owned(), 200), (format!("you sent {KEY}"), 502)] {
+            let response =
+                public.scene.exchange(&public.door, public.hosted_call("GET /"), |held| {
+                    held.respond(200, &headers, body.as_bytes());
+                });
+            assert_eq!(response.status(), status, "{response}");
+            assert!(!response.to_string().contains("0123456789"), "{response}");
+        }
+        let (mut stream, _link) = public.stream(public.hosted_call("GET /events"));
+        stream.pass("data: sk");
+        stream.pass("y\n\n");
+        for part in [&KEY[..13], &KEY[13..]] {
+            stream.upstream.chunk(part);
+        }
+        stream.client.assert_broken();
+        assert!(!public.scene.journal_has("sk-0123456789"));
+    }
+}
+
+#[test]
 fn only_an_external_route_names_a_provider() {
     // [HTP-48] [CLM-3]
     let scene = Scene::new(SHOP);
