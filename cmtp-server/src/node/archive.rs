@@ -94,7 +94,8 @@ impl Archiving {
         let claim_lease = reporter.as_ref().map(Reporter::silence);
         let log = Arc::clone(&pipeline.log);
         let sweeper = Sweeper::new(own.clone(), lease.clone(), journal.clone(), &config.data);
-        let uploader = Uploader::new(own.clone(), lease, claim_lease, journal, log, keys);
+        let lost = ArchiveState::of(&config.data).lost_entries_file();
+        let uploader = Uploader::new(own.clone(), lease, claim_lease, journal, log, keys, lost);
         Ok(Some(Self {
             writer: Arc::new(Mutex::new(Writer {
                 uploader,

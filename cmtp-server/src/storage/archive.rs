@@ -7,6 +7,7 @@ mod erased_message;
 mod heads;
 mod key_repair;
 mod lease;
+mod lost;
 mod notes;
 mod parallel;
 mod probe;

@@ -177,6 +177,17 @@ class OnlyCopy(Pruning):
         self.assertIn("the part is damaged", self.node.log.read_text())
         until("the warnings end", lambda: self.node.health() == "ok\n")
 
+    def test_the_warning_about_a_lost_part_lasts_until_the_part_is_back(self):
+        # [PRU-11]
+        self.archive_and_prune()
+        put_back = self.remove(self.objects("records", "records")[0])
+        until("health warns", lambda: "has lost the entries" in self.node.health())
+        until("the archive has the kept commits", lambda: UNCHECKED_PERIOD in self.audit("--since", "30d", code=None).stdout)
+        self.restart(self.archive_table + RETENTION)
+        until("health warns again", lambda: "has lost the entries" in self.node.health())
+        put_back()
+        until("the warning ends", lambda: "has lost the entries" not in self.node.health())
+
 
 class OneNode(Pruning):
     def test_only_archived_entries_leave_the_disk(self):

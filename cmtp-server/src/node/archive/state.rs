@@ -29,6 +29,11 @@ impl ArchiveState {
         self.read(ENTRIES).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
+    /// [PRU-11] Returns the file with the pruned entries that the archive has lost.
+    pub(super) fn lost_entries_file(&self) -> PathBuf {
+        self.0.join(LOST)
+    }
+
     /// Returns a warning for each earlier archive, and for each other node in this one.
     pub(crate) fn former_archives(&self) -> Vec<String> {
         let file = self.0.join(FORMER);
@@ -98,6 +103,7 @@ impl ArchiveState {
         let former = Vec::from_iter(former).join("\n");
         self.write(FORMER, Some(&*former).filter(|it| !it.is_empty()))?;
         self.forget_progress()?;
+        self.write(LOST, None)?;
         self.write(URL, new.as_deref())
     }
 
@@ -142,6 +148,7 @@ impl ArchiveState {
 const URL: &str = "url";
 const ENTRIES: &str = "entries";
 const FORMER: &str = "former-urls";
+const LOST: &str = "lost-entries";
 const OTHERS: &str = "other-nodes";
 const HAS_SECRETS: &str = "has-secrets";
 const SUPERSEDED: &str = "superseded";

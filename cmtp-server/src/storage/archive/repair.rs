@@ -61,7 +61,7 @@ impl Repair {
                     if !kept.is_empty()
                         && kept.iter().map(|it| it.end - it.start).sum::<u64>() < it.end - it.start
                     {
-                        rewriter.set_lost(it.start..it.end.min(base.index));
+                        rewriter.lost.add(it.start..it.end.min(base.index));
                     }
                     faults.missing.extend(kept.into_iter().map(Missing::Entries));
                 }

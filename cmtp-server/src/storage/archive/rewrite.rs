@@ -1,6 +1,7 @@
 //! [ARC-11] Writes parts of an archive again from the journal, without the keys that are destroyed.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use cmtp_client::archive::Shelf;
@@ -9,6 +10,7 @@ use cmtp_codec::journal::Commit;
 use cmtp_codec::journal::EncryptionKeys;
 
 use crate::storage::archive::key_repair::repair_keys;
+use crate::storage::archive::lost::LostEntries;
 use crate::storage::archive::notes::Notes;
 use crate::storage::archive::write_keys;
 use crate::storage::archive::{
@@ -25,13 +27,19 @@ pub(super) struct Rewriter {
     notes: Notes,
     /// The time at which it last found a frozen object.
     frozen_at: Option<Instant>,
-    /// The last pruned entries that the archive has lost or frozen, and the time at which it found that.
-    lost: Option<(Range<u64>, Instant)>,
+    /// The pruned entries that the archive has lost or frozen.
+    pub(super) lost: LostEntries,
 }
 
 impl Rewriter {
-    pub(super) fn new(archive: NodeArchive, lease: Lease, journal: Follower) -> Self {
-        Self { archive, lease, journal, notes: Notes::default(), frozen_at: None, lost: None }
+    pub(super) fn new(
+        archive: NodeArchive,
+        lease: Lease,
+        journal: Follower,
+        lost_file: PathBuf,
+    ) -> Self {
+        let lost = LostEntries::new(lost_file);
+        Self { archive, lease, journal, notes: Notes::default(), frozen_at: None, lost }
     }
 
     /// Uploads one part with the first of `entries`, and returns the others.
@@ -67,7 +75,7 @@ impl Rewriter {
         let name = part.name(Shelf::Keys);
         if !self.archive.parts(Shelf::Records, part.is_recent, part.first)?.contains(&part) {
             if !part.is_recent {
-                self.set_lost(part.first..part.end);
+                self.lost.add(part.first..part.end);
             }
             // The kept commits then get parts of their own.
             self.lease.check()?;
@@ -95,28 +103,18 @@ impl Rewriter {
     pub(super) fn replace_frozen(&mut self, part: Part, tail: &Tail) -> Result<(), UploadError> {
         self.frozen_at = Some(Instant::now());
         if !self.replace(part, tail)? && part.first < self.journal.base().index {
-            self.set_lost(part.first..part.end);
+            self.lost.add(part.first..part.end);
         }
         Ok(())
     }
 
-    /// Records that the archive no longer serves `entries`, some of which are pruned.
-    pub(super) fn set_lost(&mut self, entries: Range<u64>) {
-        self.lost = Some((entries, Instant::now()));
-    }
-
-    /// Returns a warning if the storage has lost a pruned part or frozen an object lately.
+    /// Returns a warning if the storage lacks a pruned part, or has frozen an object lately.
     pub(super) fn warning(&self) -> Option<String> {
+        if let Some(warning) = self.lost.warning(&self.archive) {
+            return Some(warning);
+        }
         let url = self.archive.records.url();
         let is_recent = |at: &Instant| at.elapsed() < LIFECYCLE_PERIOD;
-        if let Some((Range { start, end }, _)) = self.lost.as_ref().filter(|(_, at)| is_recent(at))
-        {
-            return Some(format!(
-                "{url} has lost the entries {start} to {}, which the node has pruned and can't upload again; \
-                 remove any lifecycle rule that deletes or freezes objects, and restore frozen ones",
-                end - 1
-            ));
-        }
         self.frozen_at.filter(is_recent).map(|_| {
             format!(
                 "{url} has had frozen objects in the last day, which the node uploads again; remove the lifecycle rule that moves them to a cold storage class"

@@ -3,6 +3,7 @@
 mod resume;
 
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,9 +94,10 @@ impl Uploader {
         journal: Follower,
         log: Arc<TransparencyLog>,
         keys: Arc<NodeKeys>,
+        lost_file: PathBuf,
     ) -> Self {
         Self {
-            rewriter: Rewriter::new(archive.clone(), lease.clone(), journal.clone()),
+            rewriter: Rewriter::new(archive.clone(), lease.clone(), journal.clone(), lost_file),
             heads: Heads::new(archive.clone(), lease.clone(), journal.clone()),
             summaries: PartSummaries::new(archive.clone(), lease.clone(), journal.clone()),
             needs_summaries: false,
@@ -138,7 +140,7 @@ impl Uploader {
         let mut progress = self.progress.take().map_or_else(|| self.take_over(), Ok)?;
         if progress.tail.end() < self.base.index {
             // The archive had these entries when it got that base.
-            self.rewriter.set_lost(progress.tail.end()..self.base.index);
+            self.rewriter.lost.add(progress.tail.end()..self.base.index);
             self.base = Arc::default();
         }
         let base = self.journal.base();
@@ -199,7 +201,7 @@ impl Uploader {
         Ok(Uploaded { entries, has_more, is_whole })
     }
 
-    /// Returns a warning if the storage has lost or frozen parts lately.
+    /// Returns a warning if the storage lacks pruned parts, or has frozen parts lately.
     pub(crate) fn storage_warning(&self) -> Option<String> {
         self.rewriter.warning()
     }
@@ -318,6 +320,7 @@ impl Uploader {
         }
         let own = OwnEntries { journal: &self.journal, size: progress.tail.end() };
         let repaired = self.repair.step(&self.archive, &progress.tail, own, &mut self.rewriter)?;
+        self.rewriter.lost.check(&self.archive)?;
         if self.base.index > 0
             && repaired != Repaired::Missing
             && readable(&self.archive.base())?.is_none_or(|it| it.index < self.base.index)
