@@ -175,6 +175,31 @@ fn a_restore_revives_no_revoked_token_and_no_rights_of_members() {
 }
 
 #[test]
+fn no_erasure_succeeds_beside_replaced_data() {
+    // [ERA-13]
+    let mut fixture = Fixture::start("");
+    for key in ["0x001:first", "0x001:second"] {
+        fixture.succeeds("put", key, &["private"]);
+    }
+    let backup = back_up(&fixture.node, &fixture.home, "backup");
+    fixture.succeeds("put", "0x001:lost", &["private"]);
+    stop(&mut fixture.node);
+    let restored = fixture.node.cmtpd(&["restore", path(&backup), "--json"]).succeeded().json();
+    fixture.node.restart();
+    let erase = |target: &str| fixture.node.cmtpd(&["erase", "--forget", "--yes", "--of", target]);
+    for target in ["0xS:0x001:first", "0xS:0x001:lost"] {
+        let error = erase(target).exited(1).err();
+        let (_, cause) = error.split_once("the erasure is incomplete").expect(&error);
+        assert!(cause.contains("before-restore-"), "{error}");
+    }
+    // The node's own copy is erased all the same.
+    let get = ["get", &fixture.node.url("0x001:first"), "--token", &fixture.token];
+    assert!(fixture.home.cmtp(get).exited(1).err().contains("410"));
+    fs::remove_dir_all(restored["replaced"].as_str().unwrap()).unwrap();
+    erase("0xS:0x001:second").succeeded();
+}
+
+#[test]
 fn prove_works_across_a_restore() {
     // [LOG-8] [LOG-11]
     let mut fixture = Fixture::start(FAST_LOG);

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::num::TryFromIntError;
+use std::path::PathBuf;
 use std::{io, iter};
 
 use cmtp_client::archive::ArchiveError;
@@ -179,6 +180,12 @@ pub enum Failure {
     /// This message was not erased.
     #[error("{}: {}", .0, with_causes(.1))]
     Message(String, ExecuteError),
+    /// This directory has data from before a restore.
+    #[error(
+        "{} has data from before a restore, which is not erased; save the proofs that you need from it, and delete it",
+        .0.display()
+    )]
+    ReplacedData(PathBuf),
 }
 
 /// The reason that an erasure is not known to be complete.

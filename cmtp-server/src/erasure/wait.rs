@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::builtin::evidence::erase::Erased;
 use crate::cluster;
+use crate::cluster::restore::replaced_data;
 use crate::erasure::Erasure;
 use crate::erasure::archive::{is_archived, wait_for_archive};
 use crate::erasure::error::{Failure, WaitError};
@@ -44,12 +45,16 @@ impl<'a> Outcome<'a> {
     /// Waits until a cluster's members and the archive have completed the erasure.
     ///
     /// # Errors
-    /// [`WaitError`] unless every selected message is erased in all those places.
-    pub fn wait(self) -> Result<(), WaitError> {
-        if let Some(subject) = self.unmatched {
-            return self.confirm_earlier(subject);
-        }
-        let confirmed = self.ensure_confirmed();
+    /// [`WaitError`] unless every selected message is erased in all those places, and no data from before a
+    /// restore is left.
+    pub fn wait(mut self) -> Result<(), WaitError> {
+        let confirmed = match self.unmatched {
+            Some(subject) => self.confirm_earlier(subject),
+            None => self.ensure_confirmed(),
+        };
+        // [ERA-13] That data may be damaged, and a new entry would add to a history that has ended.
+        let replaced = replaced_data(self.erasure.data)?;
+        self.failures.extend(replaced.into_iter().map(Failure::ReplacedData));
         if self.failures.is_empty() {
             return confirmed;
         }

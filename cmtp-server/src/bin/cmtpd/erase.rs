@@ -97,6 +97,9 @@ use crate::terminal::{confirm, note, print_line};
 /// A node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
 /// `cmtpd fleet erase`. On one of its nodes, --of, --name and the filters need --this-node.
 ///
+/// Data that a restore has replaced is not erased. The command names its directory, and exits 1 until
+/// you delete that.
+///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
 ///
 /// Exit codes: 0 on success; 1 if a message was not erased or not searched, or a member or the archive has not confirmed; 2 for a usage error.

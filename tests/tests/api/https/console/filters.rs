@@ -298,7 +298,8 @@ fn random_audit_searches_print_the_same_with_and_without_filters() {
     let backup = console.scene.home.file("backup").display().to_string();
     console.scene.node.cmtpd(&["backup", &backup]).succeeded();
     console.scene.node.kill();
-    console.scene.node.cmtpd(&["restore", &backup]).succeeded();
+    let restored = console.scene.node.cmtpd(&["restore", &backup, "--json"]).succeeded().json();
+    std::fs::remove_dir_all(restored["replaced"].as_str().unwrap()).unwrap();
     console.scene.node.restart();
     let _open = make_calls(&console, &mut random);
     console.summarize();
