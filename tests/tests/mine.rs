@@ -175,7 +175,7 @@ async fn queue_is_drained_once_despite_repeated_kills() {
 }
 
 #[tokio::test]
-async fn followed_file_may_grow_rotate_and_be_truncated() {
+async fn followed_file_may_grow_and_rotate() {
     let scene = Scene::new("\u{feff}id;fqmn\r\n1;0xS:echo\r\n\r\n");
     let path = scene.queue.to_str().unwrap();
     let add = |name: &str, text: &str| append(&scene.home.file(name), text);
@@ -190,7 +190,6 @@ async fn followed_file_may_grow_rotate_and_be_truncated() {
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
     add("requests.txt", "4;0xS:echo\n");
     mined("1 2 3 4").await;
-    fs::write(&scene.queue, "").unwrap();
     add("requests.txt", "5;0xS:echo\n");
     mined("1 2 3 4 5").await;
     miner.kill().unwrap();

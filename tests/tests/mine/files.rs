@@ -74,6 +74,25 @@ fn an_edited_file_stops_the_miner() {
 }
 
 #[test]
+fn a_replaced_file_stops_the_miner_however_much_has_changed() {
+    let scene = Scene::new(&lines(1..=40));
+    // An earlier rotation explains nothing.
+    backdate(&File::create(scene.rotated(".1.gz")).unwrap());
+    scene.drain();
+    for replaced in [lines(1..=40).replace(';', ","), lines(17..=24), String::new()] {
+        fs::write(scene.home.file("new"), replaced).unwrap();
+        backdate(&File::open(scene.home.file("new")).unwrap());
+        fs::rename(scene.home.file("new"), &scene.queue).unwrap();
+        let (code, said) = scene.run(&[]);
+        assert!(code == Some(1) && said.contains("emptied or replaced after line 40"), "{said}");
+    }
+    assert_eq!(scene.outcomes().len(), 40);
+    fs::write(&scene.queue, lines(41..=42)).unwrap();
+    assert_eq!(scene.run(&["--from", "1"]).0, Some(0));
+    assert_eq!(scene.outcomes().len(), 42);
+}
+
+#[test]
 fn every_path_to_a_file_shares_its_position() {
     let scene = Scene::new(&lines(1..=2));
     scene.drain();
@@ -88,7 +107,7 @@ fn every_path_to_a_file_shares_its_position() {
 #[tokio::test]
 async fn a_followed_file_is_replaced_rewritten_and_rotated() {
     let scene = Scene::new(&lines(1..=2));
-    let (miner, mut events) = (scene.follow(&[]), scene.watch());
+    let (mut miner, mut events) = (scene.follow(&[]), scene.watch());
     expect(&mut events, 1..=2).await;
     // As `sed -i` does.
     fs::write(scene.home.file("new"), lines(1..=3)).unwrap();
@@ -121,7 +140,9 @@ async fn a_followed_file_is_replaced_rewritten_and_rotated() {
     assert!(next_with(&mut events, "gap").await["gap"].as_str().unwrap().contains("grew"));
     // As `producer >queue` does.
     fs::write(&scene.queue, lines(16..=20)).unwrap();
-    assert!(next_with(&mut events, "gap").await["gap"].as_str().unwrap().contains("emptied"));
+    until("the miner stops", async || miner.try_wait().unwrap().is_some()).await;
+    assert!(scene.log().contains("emptied or replaced after line 1"), "{}", scene.log());
+    assert_eq!(scene.run(&["--from", "1"]).0, Some(0));
     expect(&mut events, 16..=20).await;
 }
 

@@ -47,8 +47,8 @@ use crate::terminal::note;
 ///
 /// For a file or a channel, the miner saves its position. After a stop or a crash it resumes there,
 /// and no write is executed twice. It warns if lines may be lost, and stops if lines that it has
-/// read were edited. However, a file whose first and last 16 processed requests have all changed
-/// counts as new, and is sent from line 1. A pipe has no saved position.
+/// read were edited, or if the file was emptied or replaced without a rotation. A pipe has no saved
+/// position.
 ///
 ///   cmtpd mine requests.txt
 ///   cmtpd mine requests.csv --write '0xS:orders:**'   allow writes to these targets

@@ -79,6 +79,10 @@ impl Samples {
         self.0.len()
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Counts the sampled records that are in `file`.
     pub(super) fn count_in(&self, file: &File) -> io::Result<usize> {
         let mut missing = self.0.clone();

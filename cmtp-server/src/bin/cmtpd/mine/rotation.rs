@@ -196,6 +196,14 @@ impl RotationHistory {
         Ok(true)
     }
 
+    /// Returns whether `rotated` is unread, or may be the compressed form of the last live file.
+    pub(super) fn shows_rotation(&self, rotated: &Rotated) -> io::Result<bool> {
+        if rotated.is_compressed {
+            return Ok(rotated.stamp.modified >= self.horizon);
+        }
+        self.is_unread(rotated)
+    }
+
     /// If a finished file has grown, returns its earlier length.
     pub(super) fn grew_from(&self, rotated: &Rotated) -> io::Result<Option<u64>> {
         let finished = self.finished.iter().find(|file| file.stamp.id == rotated.stamp.id);

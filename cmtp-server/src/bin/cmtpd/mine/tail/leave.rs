@@ -91,7 +91,7 @@ impl FileTail<'_> {
         Ok(Poll::Moved)
     }
 
-    /// Fails if the current file is missing because it was edited.
+    /// Fails if the current file is missing, and may have been edited.
     pub(super) fn check_not_edited(&mut self) -> io::Result<()> {
         match (self.locate()?, self.open_live()?) {
             (None, Some(live)) => self.check_is_new(&live, None),
@@ -205,8 +205,7 @@ impl FileTail<'_> {
         since.elapsed() >= SETTLE || current.is_none_or(is_old) && is_old(next)
     }
 
-    /// Fails if `next` repeats records of the current file, so that it is an edited version rather
-    /// than a new file.
+    /// Fails unless `next` is known to be a new file, and not an edited version of the current one.
     fn check_is_new(&self, next: &File, role: Option<Role>) -> io::Result<()> {
         let samples = &self.state.samples;
         // After a rotation a producer may well repeat a line.
@@ -215,7 +214,30 @@ impl FileTail<'_> {
             Some(Role::Copied) => samples.len() / 2,
             _ => 0,
         };
-        if samples.count_in(next)? > tolerated { Err(self.edited()) } else { Ok(()) }
+        if samples.count_in(next)? > tolerated {
+            return Err(self.edited());
+        }
+        // An edit can change every line, so different lines prove nothing.
+        if samples.is_empty() || role == Some(Role::Copied) || self.was_rotated()? {
+            return Ok(());
+        }
+        let done = self.position.line;
+        Err(io::Error::other(format!(
+            "the file was emptied or replaced after line {done} was read, and no rotated file has its lines; stopped so \
+             that no request is sent twice. Continue with --from LINE: 1 if all its requests are new, or {} if it is an \
+             edited version with no line inserted or removed",
+            done + 1
+        )))
+    }
+
+    /// Returns whether there has been a rotation since the last write to the current file.
+    fn was_rotated(&self) -> io::Result<bool> {
+        for file in Rotated::list(self.path)?.iter().filter(|it| it.has_usual_name()) {
+            if self.state.history.shows_rotation(file)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
