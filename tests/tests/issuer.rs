@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use cmtp_client::outside_nonce;
+use cmtp_tests::clock::Clock;
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
 use cmtp_tests::website::Website;
 use cmtp_tests::{Home, Node, OutputExt, binary};
@@ -175,6 +176,63 @@ fn log_in(node: &Node, home: &Home, token: &str) -> (bool, String) {
     let output = home.cmtp(["login", &url, "--yes", "--outside", file.to_str().unwrap()]);
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.success(), said)
+}
+
+/// Starts a node at which only `corp/admins` may call, and returns it with its `[[issuer]]` table.
+fn for_admins(folder: &Path, clock: &Clock) -> (Node, String) {
+    let jwks = folder.join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    fs::create_dir(folder.join("policies")).unwrap();
+    let policy = "permit (principal in Group::\"corp/admins\", action, resource);";
+    fs::write(folder.join("policies/admins.cedar"), policy).unwrap();
+    let table = issuer(jwks.to_str().unwrap());
+    (clock.start(folder, &table).unwrap(), table)
+}
+
+/// Logs a new persona in as one of `corp/admins`.
+fn admin(node: &Node) -> Home {
+    let home = Home::new();
+    let (is_in, said) = log_in(node, &home, &token_of(1, &home.did, "sub", json!("ada")));
+    assert!(is_in, "{said}");
+    home
+}
+
+#[test]
+fn a_providers_groups_last_for_a_day() {
+    // [ISS-23]
+    let folder = tempfile::tempdir().unwrap();
+    let clock = Clock::new();
+    let (node, _) = for_admins(folder.path(), &clock);
+    let home = admin(&node);
+    for (time, is_served) in [("+23h", true), ("+25h", false)] {
+        clock.set(time);
+        let output = clock.cmtp(&home, &["call", &node.url("0xS:echo"), "--data", "a"]);
+        assert_eq!(output.status.success(), is_served, "{time}: {output:?}");
+    }
+}
+
+#[test]
+fn a_providers_sessions_end_with_its_table_and_do_not_return_with_it() {
+    // [ISS-27]
+    let folder = tempfile::tempdir().unwrap();
+    let clock = Clock::new();
+    let (node, table) = for_admins(folder.path(), &clock);
+    let is_served =
+        |home: &Home| home.cmtp(["call", &node.url("0xS:echo"), "--data", "a"]).status.success();
+    let shorter = format!("{table}grant-seconds = 3600\n");
+    for (changed, restarts) in [("", false), ("", true), (shorter.as_str(), false)] {
+        let apply = |config: &str| {
+            fs::write(node.data().join("cmtpd.toml"), config).unwrap();
+            if restarts { node.relaunch() } else { node.reload() }
+        };
+        let home = admin(&node);
+        apply(&table);
+        assert!(is_served(&home));
+        apply(changed);
+        assert!(!is_served(&home), "{changed} {restarts}");
+        apply(&table);
+        assert!(!is_served(&home), "{changed} {restarts}");
+    }
 }
 
 #[test]

@@ -180,6 +180,28 @@ impl Issuers {
         Ok(attested)
     }
 
+    /// [ISS-27] Returns whether these providers could have attested `subject` for a grant of `seconds`.
+    pub(crate) fn could_attest(&self, subject: &Subject, seconds: u64) -> bool {
+        let oidc = || {
+            self.oidc.iter().filter(|it| {
+                !it.options.is_for_door && seconds <= it.options.grant_seconds_or_default()
+            })
+        };
+        let irma = || self.irma.iter().filter(|it| seconds <= it.settings.grant_seconds);
+        let has_provider = |id: &str| {
+            let name = id.split('/').next().unwrap_or_default();
+            oidc().any(|it| it.settings.name == name) || irma().any(|it| it.settings.name == name)
+        };
+        subject.groups.iter().all(|group| has_provider(group))
+            && subject.attributes.iter().all(|(name, value)| {
+                if name == binding::LOGIN_USER {
+                    return value.split(' ').all(has_provider);
+                }
+                oidc().any(|it| it.settings.attributes.contains_key(name))
+                    || irma().any(|it| it.settings.attributes.contains_key(name))
+            })
+    }
+
     /// Returns an operator warning for each issuer whose keys currently can't be loaded.
     pub(crate) fn troubles(&self) -> Vec<String> {
         let trouble = |issuer: &Issuer| {
@@ -266,7 +288,8 @@ impl Issuer {
         self.purpose().check_login(&token.claims)?;
         let user = self.purpose().user(&token.claims).map(|user| user.id);
         let providers = vec![self.settings.name.clone()];
-        Ok(Attested { subject, grant_seconds: None, providers, users: Vec::from_iter(user) })
+        let grant_seconds = Some(self.options.grant_seconds_or_default());
+        Ok(Attested { subject, grant_seconds, providers, users: Vec::from_iter(user) })
     }
 
     const fn purpose(&self) -> Purpose<'_> {

@@ -23,9 +23,11 @@ use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Message, Random};
 use cmtp_codec::team::{Change, Naming, Team, TeamEntry};
 use cmtp_spec::EntryType;
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::access::issuers::Issuers;
 use crate::access::sessions::commitments::CommitmentLocation;
 pub(crate) use crate::access::sessions::cookie::Cookies;
 pub use crate::access::sessions::fault::SessionFault;
@@ -223,6 +225,32 @@ impl Sessions {
         Ok(())
     }
 
+    /// [ISS-27] Revokes the grants that `issuers` no longer support. They end even if the journal fails.
+    pub(crate) async fn revoke_unsupported(&self, issuers: &Issuers) -> Result<(), JournalError> {
+        let listed = self.page(None, usize::MAX).into_iter();
+        let unsupported = listed.filter(|(_, grant, _)| !grant.is_supported_by(issuers));
+        let names: Vec<GrantName> = unsupported.map(|(name, ..)| name).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        for name in &names {
+            self.grants.lock().end(*name);
+        }
+        self.revocations.send_modify(|count| *count += 1);
+        tracing::info!(
+            sessions = names.len(),
+            "ended the sessions that no [[issuer]] supports any more"
+        );
+        for batch in names.chunks(REVOKED_AT_ONCE) {
+            let mut revoking = Vec::new();
+            for name in batch {
+                revoking.push(self.revoke(Revoked::Grant(*name)));
+            }
+            try_join_all(revoking).await?;
+        }
+        Ok(())
+    }
+
     /// Returns a persona's active grants.
     pub(crate) fn list(&self, persona: &PublicKey) -> Vec<(GrantName, Arc<StoredGrant>)> {
         self.grants.lock().of(persona, clock::now())
@@ -233,6 +261,9 @@ impl Sessions {
         self.grants.lock().page(after, clock::now(), max)
     }
 }
+
+/// The revocations that may share a commit.
+const REVOKED_AT_ONCE: usize = 256;
 
 /// Loads a file of the specification's test vectors.
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::issuer_table::{Groups, IssuerTable, check_text, required};
-use super::issuers::{IssuerSettingsError, is_secure_url};
+use super::issuers::{GRANT_SECONDS, IssuerSettingsError, is_secure_url};
 
 /// A trusted IRMA server: `cmtp-spec/spec/24-issuers.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,8 +174,6 @@ const fn invalid(key: &'static str, expected: &'static str) -> IssuerSettingsErr
 const GROUP_FORM: &str = "\"SCHEME.ISSUER.CREDENTIAL\" or \
                           \"SCHEME.ISSUER.CREDENTIAL.ATTRIBUTE=VALUE\", of at most 128 bytes";
 const ATTRIBUTE_FORM: &str = "\"SCHEME.ISSUER.CREDENTIAL.ATTRIBUTE\", of at most 128 bytes";
-/// One day, because a result does not say when a credential expires.
-const GRANT_SECONDS: u64 = 86_400;
 /// With `ID_MAX`, this keeps a signed request near 4 kB, and a result below `outside-token-max`.
 const IDS_MAX: usize = 16;
 const ID_MAX: usize = 128;

@@ -73,6 +73,7 @@ impl IssuerTable {
                 door: options.is_for_door.then_some(true),
                 clients: Some(options.clients).filter(|it| !it.is_empty()),
                 user: options.user_claim,
+                grant_seconds: options.grant_seconds,
                 require_groups: options.requires_groups.then_some(true),
                 attributes: settings.attributes.clone(),
                 ..Self::default()
@@ -140,7 +141,6 @@ impl IssuerTable {
             ("key", self.key.is_some()),
             ("requestor", self.requestor.is_some()),
             ("secret-file", self.secret_file.is_some()),
-            ("grant-seconds", self.grant_seconds.is_some()),
         ];
         let (foreign, kind) = if is_irma { (&of_oidc[..], "oidc") } else { (&of_irma[..], "irma") };
         let found = foreign.iter().find(|(_, is_set)| *is_set);
@@ -220,6 +220,9 @@ impl IssuerTable {
         if self.require_groups == Some(true) && self.groups.is_none() {
             return invalid("require-groups", "a table that names the claim under groups");
         }
+        if self.grant_seconds == Some(0) {
+            return invalid("grant-seconds", "1 or more");
+        }
         let clients = self.clients.clone().unwrap_or_default();
         clients.iter().try_for_each(|client| check_text("clients", client).map(drop))?;
         let mut console_scopes = Vec::new();
@@ -243,6 +246,7 @@ impl IssuerTable {
             user_claim: self.user.clone().map(|claim| check_text("user", claim)).transpose()?,
             requires_groups: self.require_groups == Some(true),
             has_max_age: self.max_age.is_some(),
+            grant_seconds: self.grant_seconds,
         })
     }
 

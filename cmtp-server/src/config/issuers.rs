@@ -52,6 +52,14 @@ pub struct IssuerOptions {
     pub console_client: Option<String>,
     /// The OAuth scopes that the console requests.
     pub console_scopes: Vec<String>,
+    /// Maximum lifetime of a session that the provider's token has opened, in seconds. Default: one day.
+    pub grant_seconds: Option<u64>,
+}
+
+impl IssuerOptions {
+    pub(crate) fn grant_seconds_or_default(&self) -> u64 {
+        self.grant_seconds.unwrap_or(GRANT_SECONDS)
+    }
 }
 
 /// The location of an identity provider's key set.
@@ -290,3 +298,5 @@ pub(super) const NAME_MAX: usize = 32;
 pub(super) const TEXT_MAX: usize = 1024;
 /// One day, because group memberships change.
 pub(super) const AGE_MAX: u64 = 86_400;
+/// One day, because the node does not learn when a provider disables a user, or a credential expires.
+pub(super) const GRANT_SECONDS: u64 = 86_400;

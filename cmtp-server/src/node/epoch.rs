@@ -159,6 +159,7 @@ impl Standby {
         node.backends.local.shared.eraser.finish_interrupted(&erased).await;
         close_unfinished(&node, unfinished).await?;
         node.retire(&keys).await?;
+        node.revoke_unsupported().await?;
         if settings.peers.is_some() {
             // The last leader may have stopped before it journalled the key lists among the peers.
             match node.apply_peers(settings.peer_list()?).await {
@@ -310,6 +311,7 @@ impl Node {
         settings.journal(&self.pipeline.ledger.journal, &notes).await?;
         iam.policies.replace(policies).await;
         self.set_live(live);
+        self.revoke_unsupported().await?;
         self.apply_peers(peers).await?;
         Ok(true)
     }

@@ -150,6 +150,7 @@ impl Node {
         }
         log.sign_first();
         node.retire(&keys).await?;
+        node.revoke_unsupported().await?;
         node.repeat_removals().await?;
         match node.apply_peers(peers).await {
             Err(NodeError::Rebuild(error)) => unless_full(error)?,
@@ -287,6 +288,13 @@ impl Node {
     pub(super) async fn retire(&self, keys: &NodeKeys) -> Result<(), RebuildError> {
         let retired = self.pipeline.iam.sessions.retire(keys).await;
         retired.map_err(RebuildError::from).or_else(unless_full)
+    }
+
+    /// Revokes the sessions that the identity providers in force no longer support.
+    pub(super) async fn revoke_unsupported(&self) -> Result<(), RebuildError> {
+        let live = self.pipeline.live();
+        let revoked = self.pipeline.iam.sessions.revoke_unsupported(&live.issuers).await;
+        revoked.map_err(RebuildError::from).or_else(unless_full)
     }
 }
 

@@ -56,6 +56,7 @@ impl Node {
         {
             bus.reach(url);
         }
+        self.revoke_unsupported().await?;
         Ok(before.keys_that_need_restart(config))
     }
 

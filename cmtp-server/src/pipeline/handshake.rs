@@ -203,7 +203,13 @@ async fn commit(
     if let Some(((name, grant), offered)) = outcome.grant {
         let index = recorded.last().copied().unwrap_or_default();
         let address = exchange.credentials.address;
-        exchange.pipeline.iam.sessions.activate(name, grant, offered, address, index).await?;
+        let sessions = &exchange.pipeline.iam.sessions;
+        sessions.activate(name, grant.clone(), offered, address, index).await?;
+        // [ISS-27] A reload may have removed its provider while the consent was being journalled.
+        let live = exchange.pipeline.live();
+        if !grant.is_supported_by(&live.issuers) {
+            sessions.revoke_unsupported(&live.issuers).await?;
+        }
     }
     tracing::debug!(?target, persona = %caller, "session");
     if let Some(claimed) = claimed {

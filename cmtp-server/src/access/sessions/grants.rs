@@ -284,7 +284,7 @@ impl Grants {
         own.into_iter().for_each(|name| self.end(name));
     }
 
-    fn end(&mut self, name: GrantName) {
+    pub(super) fn end(&mut self, name: GrantName) {
         let grant = self.remove(name);
         let until = grant.map_or(u64::MAX, |grant| {
             self.ends.remove(&(grant.ends, name));

@@ -123,7 +123,7 @@ impl Handshake<'_> {
         let outside = answer.outside.iter().map(String::as_str);
         let login = LoginText::new(&self.parties(message.actor));
         let attested = self.issuers.verify_login(outside, login, self.now)?;
-        // [ISS-23] A grant MUST NOT outlast the limit of an IRMA provider that contributed to it.
+        // [ISS-23] A grant MUST NOT outlast the limit of a provider that contributed to it.
         let grant_seconds =
             self.settings.grant_seconds.min(attested.grant_seconds.unwrap_or(u64::MAX));
         let scope = match &answer.scope {
@@ -179,7 +179,7 @@ impl Handshake<'_> {
                 let offered = granted?;
                 // [SES-8] The offer must still be within the current settings, whatever the cookie
                 // says.
-                if !offered.is_within(self.settings) {
+                if !offered.is_within(self.settings) || !offered.is_supported_by(self.issuers) {
                     return Err(SessionFault::Offer);
                 }
                 if grants.has_removed(offered.user()) {

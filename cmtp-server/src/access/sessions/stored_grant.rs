@@ -9,6 +9,7 @@ use cmtp_codec::{Entry, Link, Pattern, PublicKey, Scope};
 use cmtp_policy::Subject;
 use cmtp_spec::{EntryType, Opcode, Status, Step, binding, limits};
 
+use crate::access::issuers::Issuers;
 use crate::access::sessions::SessionFault;
 use crate::clock::Micros;
 use crate::config::SessionSettings;
@@ -78,6 +79,11 @@ impl StoredGrant {
             && self.token_seconds <= settings.token_seconds
             && covers(own.read(), self.scope.read())
             && covers(own.write(), self.scope.write())
+    }
+
+    /// [ISS-27] Returns whether `issuers` still support its groups, attributes and users, for its whole lifetime.
+    pub(crate) fn is_supported_by(&self, issuers: &Issuers) -> bool {
+        issuers.could_attest(&self.subject, self.ends.saturating_sub(self.begun))
     }
 
     /// Moves the start to `begun` (seconds since 1970), preserving the duration.
