@@ -1,5 +1,6 @@
 //! Restores from a backup, as the operator, callers, peers, witnesses and auditors see them.
 
+mod access;
 mod auditors;
 mod first_checkpoint;
 mod model;

@@ -3,6 +3,7 @@
 //! The result is prepared in a subdirectory of the data directory, which may be a mount point. No
 //! node starts while that subdirectory exists, and an interrupted restore can be repeated.
 
+mod access;
 mod archived;
 mod directory;
 mod erasure_notes;
@@ -36,7 +37,7 @@ pub use crate::cluster::restore::error::RestoreError;
 use crate::cluster::restore::error::at;
 use crate::cluster::restore::removed::{Doubtful, Removed};
 use crate::cluster::restore::stopped::Stopped;
-use crate::config::{ApiKeyFile, ArchiveSettings, INDEX, JOURNAL, LOG, PEERS};
+use crate::config::{ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, PEERS};
 use crate::node::archive::{ArchiveState, ArchivedSecrets};
 use crate::node::backup::files::{chown_tree, copy_dir};
 use crate::node::backup::{BackedUp, copy_data, mark_as_copy};
@@ -98,6 +99,9 @@ pub struct RestoreOptions {
     pub archive: Option<ArchiveSettings>,
     /// Whether the backup's API keys work even if they may have been removed since.
     pub keeps_api_keys: bool,
+    /// Whether to drop those keys even if only the backup is left, so that none works. Such a restore needs one of
+    /// the two choices.
+    pub drops_api_keys: bool,
     /// Whether to rehearse the restore. The node may then still run.
     pub is_test: bool,
     /// Is told for how long the restore watches the archive, to see that the node has stopped.
@@ -220,6 +224,16 @@ impl Restore<'_> {
         let archive = options.archive.as_ref().filter(|_| has_size).map(ArchiveSettings::open);
         let archive = archive.transpose().map_err(AuditError::from)?;
         let own = archive.as_ref().map(|it| it.patient(OUTAGE_MAX).node(root.public()));
+        let mut earlier = replaced_data(data).map_err(at(data))?;
+        earlier.push(data.to_owned());
+        // A rehearsal knows nothing of the real node's later changes.
+        earlier.retain(|it| !ArchiveState::of(it).is_test());
+        let has_source = own.is_some()
+            || earlier.iter().any(|it| it.join(JOURNAL).exists() || it.join(DOORS).exists());
+        if let Some(backup) = backup.filter(|_| !has_source) {
+            // The copy may take hours.
+            self.check_api_keys(backup)?;
+        }
         let watched = own.as_ref().filter(|_| !options.is_test);
         let stopped = watched.map(|it| Stopped::watch(it, options.on_wait)).transpose()?;
         let Copied { tree: copied, signer, damaged } = self.copy(own.as_ref())?;
@@ -237,6 +251,12 @@ impl Restore<'_> {
                     extended.warnings.push(STOLEN_SIGNER.to_owned());
                 }
                 config = self.refill(own, &keys, &mut extended)?;
+            } else if extended.tree.size > copied.size
+                && extended.notes.policy.exists()
+                && !keys.is_member()
+            {
+                // [LOG-31]
+                refill::write_access(staging, own, &extended.notes)?;
             }
         }
         let warning = |damage| {
@@ -247,10 +267,6 @@ impl Restore<'_> {
         extended.warnings.extend(damaged.iter().map(warning));
         extended.erasures.save(staging).map_err(at(staging))?;
         mark_as_copy(staging, extended.tree.size).map_err(at(staging))?;
-        let mut earlier = replaced_data(data).map_err(at(data))?;
-        earlier.push(data.to_owned());
-        // A rehearsal knows nothing of the real node's later changes.
-        earlier.retain(|it| !ArchiveState::of(it).is_test());
         let last_entry = last_time(&staging.join(JOURNAL), &keys.public()).map_err(at(staging))?;
         extended.warnings.extend(stopped.as_ref().and_then(|it| it.warning(last_entry)));
         extended.warnings.extend(self.unarchived_warning(last_entry));
@@ -271,8 +287,14 @@ impl Restore<'_> {
             .as_ref()
             .map(|own| removed.add_archive(own, &extended.notes, last_entry, was_signed));
         let has_archived_removals = archived.transpose().map_err(AuditError::from)? == Some(true);
-        // [LOG-30] If only the backup is left, no key could be confirmed, and the restore would admit nobody.
-        let keeps_api_keys = options.keeps_api_keys || !removed.has_source;
+        removed.access.apply(staging)?;
+        if !has_source {
+            // A member's keys have only now left its journal.
+            self.check_api_keys(staging)?;
+        }
+        // [ARC-17] A rehearsal listens only on loopback addresses.
+        let is_bare_test = options.is_test && !has_source && !options.drops_api_keys;
+        let keeps_api_keys = options.keeps_api_keys || is_bare_test;
         let Doubtful { removed: removed_api_keys, unconfirmed, regrouped } =
             removed.apply(staging, keeps_api_keys).map_err(at(staging))?;
         extended.warnings.extend(unconfirmed_warning(&unconfirmed, keeps_api_keys));
@@ -305,6 +327,16 @@ impl Restore<'_> {
             is_test: options.is_test,
             replaced: None,
         })
+    }
+
+    /// [LOG-30] Fails if `directory` has API keys, and the operator has chosen neither to keep nor to drop them.
+    fn check_api_keys(self, directory: &Path) -> Result<(), RestoreError> {
+        let RestoreOptions { keeps_api_keys, drops_api_keys, is_test, .. } = *self.options;
+        let keys = working_api_keys(directory).len();
+        if keys == 0 || keeps_api_keys || drops_api_keys || is_test {
+            return Ok(());
+        }
+        Err(RestoreError::UnconfirmedApiKeys(keys))
     }
 
     /// Copies the backup, or else the secrets in `archive`.

@@ -238,7 +238,7 @@ class Output(Restoring):
         self.assertNotIn("warning", intact.both)
         for flags in [], ["--json"]:
             shutil.rmtree(self.node.data)
-            restored = self.node.cmtpd(*restore, *flags)
+            restored = self.node.cmtpd(*restore, "--keep-api-keys", *flags)
             self.assertRegex(restored.stderr, "warning: 22 API keys may have been removed, but will work.*`cmtpd api-key remove`")
         self.assertEqual(json.loads(restored.stdout)["unconfirmed_api_keys"], [f"orders/{name}" for name in names])
         self.node.cmtpd("api-key", "remove", "ada")

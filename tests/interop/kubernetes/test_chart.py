@@ -209,7 +209,7 @@ class Pods(Release):
         self.helm(VALUES, "maintenance: true", wait=False)
         until("the pod runs without a node", lambda: self.pod(0) is not old)
         run("cp", "--archive", saved / "backup", saved / "root.key", self.pod(0).folder / "tmp")
-        self.cmtpd("restore", "/tmp/backup", "--root", "/tmp/root.key")
+        self.cmtpd("restore", "/tmp/backup", "--root", "/tmp/root.key", "--keep-api-keys")
         self.helm(VALUES)
         self.assert_proofs([link], key, did)
         self.helm(VALUES, CLUSTER, wait=False)

@@ -24,9 +24,9 @@ use crate::terminal::note;
 /// Restore a node or a cluster from a backup or an archive.
 ///
 /// Stop the node, or all members, first. The backup is copied into the data directory, whose old
-/// content moves to a subdirectory. Everything since the backup is lost, but removals, revocations and
-/// erasures that the old content records stay in force. Saved proofs stay valid, and clients, peers and
-/// auditors learn of the restore from the node's new log.
+/// content moves to a subdirectory. Everything since the backup is lost, but the policies, peers,
+/// removals, revocations and erasures of the old content stay in force. Saved proofs stay valid, and
+/// clients, peers and auditors learn of the restore from the node's new log.
 ///
 /// If --config has an archive in S3, the journal is continued from there, and only the entries that
 /// were not uploaded are lost. The backup then provides the keys and the settings.
@@ -53,10 +53,13 @@ pub(crate) struct Restore {
     /// Keep the backup's API keys even if they may have been removed since.
     ///
     /// Without it, a key works only if the old content or the archive still has it. If there is neither,
-    /// all keys of the backup work. A key that is known to be removed never does, and a known change of
-    /// its groups stays in force.
+    /// the command needs this option or --drop-api-keys. A key that is known to be removed never works,
+    /// and a known change of its groups stays in force.
     #[arg(long)]
     keep_api_keys: bool,
+    /// Drop all API keys of the backup if there is neither old content nor an archive.
+    #[arg(long, conflicts_with = "keep_api_keys")]
+    drop_api_keys: bool,
     /// Rehearse the restore in an empty directory, while the node may run.
     ///
     /// The result never writes to an archive, and uses no witness, peer or audit stream.
@@ -87,6 +90,7 @@ impl Restore {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let mut options = RestoreOptions::default();
         options.keeps_api_keys = self.keep_api_keys;
+        options.drops_api_keys = self.drop_api_keys;
         options.is_test = self.test;
         options.on_wait = Some(announce_wait);
         match self.backup.to_str().filter(|it| it.starts_with(BucketUrl::SCHEME)) {
@@ -201,8 +205,8 @@ fn later_changes(restored: &Restored) -> Vec<String> {
         lines.push(format!("  these API keys keep their later groups: {names}"));
     }
     lines.push(match restored.knows_removals {
-        true => "  later revocations, erasures and removals of members still apply once the node has started; repeat each change of peers or policies",
-        false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
+        true => "  later revocations, erasures and removals of members still apply once the node has started, and so do the last peers and policies",
+        false if restored.has_archived_removals => "  the archive has the revocations, erasures, removals of members and changes of peers and policies until then; repeat later ones",
         false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
     }.to_owned());
     if restored.config.is_some() {

@@ -26,6 +26,13 @@ pub(crate) fn replaced_data(data: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(replaced)
 }
 
+/// Returns whether a restore replaced the data in `directory` before `time`, in microseconds since 1970.
+pub(super) fn was_replaced_before(directory: &Path, time: u64) -> bool {
+    let time = i64::try_from(time).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    is_replaced(directory) && time.is_some_and(|it| name.into_owned() < replaced_name(it))
+}
+
 pub(super) fn check_backup(
     backup: &Path,
     data: &Path,
@@ -92,8 +99,7 @@ pub(super) fn keep_root_key_location(earlier: &[PathBuf], staging: &Path) -> io:
 
 /// Moves the old content of `data` into a new subdirectory, and that of `staging` in its place.
 pub(super) fn swap(data: &Path, staging: &Path) -> io::Result<Option<PathBuf>> {
-    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
-    let replaced = data.join(format!("{REPLACED_PREFIX}{time}"));
+    let replaced = data.join(replaced_name(jiff::Timestamp::now()));
     let mut old = list(data)?;
     let is_staged = |path: &Path| staging.join(path.file_name().unwrap_or_default()).exists();
     old.retain(|path| path != staging && !is_replaced(path) && (is_staged(path) || !stays(path)));
@@ -127,6 +133,11 @@ fn move_into(paths: &[PathBuf], directory: &Path) -> io::Result<()> {
 /// Returns whether `path` is the operator's or the file system's, and not the node's.
 fn stays(path: &Path) -> bool {
     path.ends_with("lost+found") || path.extension().is_some_and(|it| it == "toml")
+}
+
+/// Returns the name for the data that is replaced at `time`. Names sort by that time.
+fn replaced_name(time: jiff::Timestamp) -> String {
+    format!("{REPLACED_PREFIX}{}", time.strftime("%Y%m%dT%H%M%S%.3fZ"))
 }
 
 fn is_replaced(path: &Path) -> bool {

@@ -8,15 +8,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use cmtp_base::files::{Existing, directory_of, write_whole};
 use cmtp_client::archive::NodeArchive;
-use cmtp_codec::PolicyFiles;
-use cmtp_codec::mesh::PeerList;
 
-use crate::access::listener_policy::ListenerPolicy;
-use crate::access::local_apis::LOCAL_POLICY_FILE;
+use crate::cluster::restore::access::{write_peers, write_policies};
 use crate::cluster::restore::archived::{LastNotes, unusable};
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::{
-    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, stored_table, write_peer,
+    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, stored_table,
 };
 use crate::node::archive::ArchivedSecrets;
 use crate::node::backup::files::{copy_dir, create_private_dir};
@@ -89,23 +86,10 @@ pub(super) fn write_access(
     // An earlier or a default set could admit callers that the last one rejects.
     let lost = |what| unusable(archive, format!("the node's last {what} cannot be read"));
     let listing = notes.policy.content().ok_or_else(|| lost("policies"))?;
-    // A build without policies journals an empty note.
-    if !listing.is_empty() {
-        let files = PolicyFiles::from_listing(listing).map_err(|_invalid| lost("policies"))?;
-        let directory = Config::new(staging).policy_folder();
-        fs::create_dir(&directory).map_err(at(&directory))?;
-        for (name, text) in files.iter() {
-            if ![ListenerPolicy::FILE, LOCAL_POLICY_FILE].contains(&name) {
-                write_whole(&directory.join(name), text, Existing::Replace)
-                    .map_err(at(&directory))?;
-            }
-        }
-    }
+    write_policies(staging, listing).map_err(at(staging))?;
     if notes.peers.exists() {
-        let list = notes.peers.content().and_then(|it| PeerList::from_note(it).ok());
-        for peer in list.ok_or_else(|| lost("peers"))?.peers() {
-            write_peer(staging, peer).map_err(|error| at(staging)(io::Error::other(error)))?;
-        }
+        let note = notes.peers.content().ok_or_else(|| lost("peers"))?;
+        write_peers(staging, note).map_err(at(staging))?;
     }
     Ok(())
 }

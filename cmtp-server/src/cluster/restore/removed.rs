@@ -14,8 +14,10 @@ use cmtp_spec::EntryType;
 
 use crate::clock::{self, Micros};
 use crate::cluster::identity::has_started;
+use crate::cluster::restore::access::LaterAccess;
 use crate::cluster::restore::archived::LastNotes;
-use crate::config::{ApiKey, ApiKeyFault, ApiKeyFile, DOORS, JOURNAL, api_keys_of};
+use crate::cluster::restore::directory::was_replaced_before;
+use crate::config::{ApiKey, ApiKeyFault, ApiKeyFile, JOURNAL, api_keys_of};
 use crate::node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
 use crate::node::repeat::Removals;
 
@@ -32,8 +34,9 @@ pub(super) struct Removed {
     confirmed: BTreeSet<(String, String)>,
     /// The time of an earlier restore that did not know all removals since this backup.
     gap: Option<u64>,
-    /// Whether anything remains of the node but the backup.
-    pub(super) has_source: bool,
+    /// Whether a replaced journal has the backup's last entry, or later policies or peers.
+    follows_backup: bool,
+    pub(super) access: LaterAccess,
     /// Whether the replaced data has the whole time since the backup.
     pub(super) is_complete: bool,
     /// The time up to which the node's signature shows that the archive has each removal of an API key.
@@ -81,7 +84,14 @@ impl Removed {
                 let working = if is_member { &restored } else { &keys };
                 removed.confirm(working.iter().filter(|it| knows(it.api())));
             }
-            removed.has_source |= [JOURNAL, DOORS].iter().any(|it| directory.join(it).exists());
+            // [LOG-31] After the restore of an older backup, later entries do not show that the files are newer.
+            let is_stale = is_older
+                || was_replaced_before(directory, since)
+                || removed.gap.is_some() && !removed.follows_backup;
+            // A member's files are not in force.
+            if !is_member && !is_stale {
+                removed.access.add_files(directory);
+            }
             removed.is_complete = last.is_some()
                 && !is_older
                 && removed.gap.is_none()
@@ -100,7 +110,6 @@ impl Removed {
         last_entry: u64,
         was_signed: bool,
     ) -> Result<bool, ArchiveError> {
-        self.has_source = true;
         let signed = ArchivedSecrets::read(archive)?;
         let unsigned = KeysAt::in_archive(archive)?;
         let config = notes.config.content().and_then(|it| str::from_utf8(it).ok());
@@ -230,8 +239,10 @@ impl Removed {
             match journal.read().ok()? {
                 Next::Commit(commit) => {
                     last = commit.time;
+                    self.follows_backup |= last == since;
                     for record in commit.pieces.iter().filter(is_later) {
                         self.entries.add(record);
+                        self.follows_backup |= self.access.add_note(record);
                         cluster_keys(record).into_iter().flatten().for_each(|it| self.add_own(it));
                     }
                 }

@@ -45,11 +45,16 @@ fn an_intact_file_decides_even_without_its_journal_and_against_the_flag() {
 }
 
 #[test]
-fn a_restore_onto_an_empty_disk_names_the_keys_that_it_keeps() {
+fn a_restore_onto_an_empty_disk_needs_a_choice_about_the_keys() {
     // [LOG-30]
     let (mut public, leaked) = with_a_key_removed_since_the_backup();
     fs::remove_dir_all(public.scene.node.data()).unwrap();
-    let restored = restore(&public, &[]);
+    let backup = public.scene.home.file("backup").display().to_string();
+    let error = public.scene.node.cmtpd(&["restore", &backup]).exited(1).err();
+    assert!(error.contains("2 API keys") && error.contains("--drop-api-keys"), "{error}");
+    restore(&public, &["--drop-api-keys"]);
+    assert_eq!(statuses(&mut public, &leaked), [401, 401]);
+    let restored = restore(&public, &["--keep-api-keys"]);
     assert!(restored["warnings"].to_string().contains("shop/ada, shop/leaked"), "{restored}");
     public.scene.node.cmtpd(&["api-key", "remove", "leaked", "--for", "shop"]).succeeded();
     assert_eq!(statuses(&mut public, &leaked), [200, 401]);

@@ -1,0 +1,82 @@
+//! The policies and peers of a restored node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use cmtp_tests::mesh::Mesh;
+use cmtp_tests::{Home, Node, OutputExt};
+
+use super::{back_up, path, restore, stop};
+
+#[test]
+fn a_removed_permit_stays_removed() {
+    // [LOG-31]
+    let losses: [fn(&Path); 3] = [
+        |_| {},
+        |data| fs::remove_dir_all(data.join("journal")).unwrap(),
+        |data| fs::remove_dir_all(data.join("policies")).unwrap(),
+    ];
+    for lose in losses {
+        let home = Home::new();
+        let mut node = with_permit();
+        let backup = back_up(&node, &home, "backup");
+        remove_permit(&mut node);
+        stop(&mut node);
+        lose(node.data());
+        // The second restore replaces the result of the first.
+        for _ in 0..2 {
+            node.cmtpd(&["restore", path(&backup)]).succeeded();
+            assert!(!permit(&node).exists() && node.data().join("policies/default.cedar").exists());
+        }
+        node.restart();
+    }
+}
+
+#[test]
+fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
+    // [LOG-31]
+    let home = Home::new();
+    let mut node = with_permit();
+    let older = back_up(&node, &home, "older");
+    remove_permit(&mut node);
+    let newer = back_up(&node, &home, "newer");
+    stop(&mut node);
+    fs::remove_dir_all(node.data()).unwrap();
+    node.cmtpd(&["restore", path(&older)]).succeeded();
+    node.restart();
+    assert!(permit(&node).exists());
+    restore(&mut node, &newer);
+    assert!(!permit(&node).exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_peer_stays_removed() {
+    // [LOG-31]
+    let mut mesh = Mesh::start().await;
+    let backup = back_up(&mesh.bank, &mesh.ada, "backup");
+    stop(&mut mesh.bank);
+    let peers = mesh.bank.data().join("peers");
+    let peer = fs::read_dir(peers).unwrap().next().unwrap().unwrap().path();
+    fs::remove_dir_all(&peer).unwrap();
+    mesh.bank.cmtpd(&["restore", path(&backup)]).succeeded();
+    assert!(!peer.exists());
+}
+
+/// Starts a node whose journal has a further permit.
+fn with_permit() -> Node {
+    let mut node = Node::start("");
+    stop(&mut node);
+    fs::write(permit(&node), "permit (principal, action, resource);\n").unwrap();
+    node.restart();
+    node
+}
+
+fn remove_permit(node: &mut Node) {
+    stop(node);
+    fs::remove_file(permit(node)).unwrap();
+    node.restart();
+}
+
+fn permit(node: &Node) -> PathBuf {
+    node.data().join("policies/desk.cedar")
+}
