@@ -21,7 +21,7 @@ use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::{binding, limits};
 
-pub(crate) use crate::access::issuers::bearer::{Bearer, BearerError, ConsoleProvider};
+pub(crate) use crate::access::issuers::bearer::{Audiences, Bearer, BearerError, ConsoleProvider};
 pub use crate::access::issuers::error::{IssuerError, IssuerRefusal};
 use crate::access::issuers::irma::Irma;
 pub use crate::access::issuers::irma::{ExpectedLogin, IrmaCheck, IrmaServerError};

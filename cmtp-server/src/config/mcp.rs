@@ -7,7 +7,7 @@ use super::api::http_api_of;
 use super::prefixes::Prefix;
 use super::route::RouteEntry;
 use super::upstream::HttpServer;
-use super::{Config, Destination, HttpRoute, HttpRouteError};
+use super::{ANY_HOST, ApiSettings, Config, Destination, HttpRoute, HttpRouteError};
 
 /// Returns the endpoint of an MCP route.
 pub(super) fn endpoint(
@@ -102,11 +102,15 @@ impl Config {
             }
         }
         let has_tokens = self.https.as_ref().is_some_and(|it| !it.issuers.is_empty());
+        let has_own_audience = |api: &ApiSettings| {
+            api.audience.is_some()
+                || api.mcp.is_some() && api.public.iter().any(|it| it != ANY_HOST)
+        };
         let sharing =
-            || self.public_apis().filter(|it| it.audience.is_none() && !it.checks_credentials);
+            || self.public_apis().filter(|it| !has_own_audience(it) && !it.checks_credentials);
         for api in sharing().filter(|it| has_tokens && it.mcp.is_some() && sharing().count() > 1) {
             remarks.push(format!(
-                "a token for the MCP API {} also opens other APIs, and theirs open it; give its route an `audience`",
+                "a token for the MCP API {} also opens other APIs, and theirs open it; give its route a host name or an `audience`",
                 api.name
             ));
         }

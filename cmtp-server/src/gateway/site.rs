@@ -198,8 +198,10 @@ impl Site {
         };
         // [DOR-31] The API's own metadata takes precedence.
         let resource = visit.resource.as_ref().filter(|_| lacks_json(&result));
-        let metadata = resource
-            .and_then(|it| it.metadata(&issuers.urls(), self.authenticator.audience().as_deref()));
+        let metadata = resource.and_then(|it| {
+            let audiences = self.authenticator.audiences();
+            it.metadata(&issuers.urls(), audiences.configured.as_deref())
+        });
         let mut response = match metadata {
             Some(metadata) => metadata,
             None => result?,

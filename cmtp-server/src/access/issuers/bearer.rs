@@ -8,6 +8,7 @@ use cmtp_policy::User;
 use cmtp_spec::{binding, limits};
 use percent_encoding::percent_decode;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
 use super::purpose::SUBJECT;
@@ -24,6 +25,17 @@ pub(crate) struct Bearer {
     pub(crate) expires: u64,
     /// Whether it was issued to the console, which is then the only one that may accept it.
     pub(crate) is_for_console: bool,
+}
+
+/// [DOR-10] The audiences of the tokens that a route accepts. By default, that is the audience of their issuer.
+#[derive(Debug, Default)]
+pub(crate) struct Audiences {
+    /// The route's `audience`.
+    pub(crate) configured: Option<String>,
+    /// The audiences that replace the issuer's. A token needs one of them.
+    pub(crate) own: Vec<String>,
+    /// The audiences of the MCP routes, which no other route inherits from an issuer.
+    pub(crate) reserved: Vec<String>,
 }
 
 /// A provider at which users of the console can log in.
@@ -140,19 +152,18 @@ impl Issuers {
     }
 
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds
-    /// since 1970. `audience` is that of the route, if it has its own.
+    /// since 1970.
     pub(crate) fn verify_bearer(
         &self,
         token: &str,
-        audience: Option<&str>,
+        audiences: &Audiences,
         now: u64,
     ) -> Result<Bearer, BearerError> {
         let iss = claimed_issuer(token).ok_or(BearerError::Foreign)?;
         let issuer = self.oidc.iter().find(|issuer| issuer.settings.iss == iss);
         let issuer = issuer.ok_or(BearerError::Foreign)?;
         let purpose = issuer.purpose();
-        let mut settings = issuer.purpose().at_door();
-        audience.inspect(|it| (*it).clone_into(&mut settings.audience));
+        let settings = issuer.purpose().at_door();
         let verify = || {
             let (token, json) = OutsideToken::read_without_claims(token)?;
             issuer.with_keys(|keys| claims::verify_signature(&token, &settings, keys))?;
@@ -163,6 +174,8 @@ impl Issuers {
                 purpose.check_groups(&token.claims)?;
                 return Ok((token, subject));
             }
+            let audience = audiences.expected(&token.claims, &settings.audience)?.to_owned();
+            let settings = IssuerSettings { audience, ..settings.clone() };
             let subject = claims::check(&token, &settings, None, now)?;
             purpose.check_door(&token.claims, issuer.device.is_some())?;
             Ok((token, subject))
@@ -189,6 +202,26 @@ impl Issuers {
         let end = time("exp").min(too_old).unwrap_or_default();
         let is_for_console = purpose.console_client(&token.claims).is_some();
         Ok(Bearer { user, expires: end.saturating_add(limits::OUTSIDE_LEEWAY), is_for_console })
+    }
+}
+
+impl Audiences {
+    /// Returns the audience that a token with these claims must have.
+    fn expected<'a>(
+        &'a self,
+        token: &Map<String, Value>,
+        of_issuer: &'a str,
+    ) -> Result<&'a str, IssuerRefusal> {
+        let named = self.own.iter().find(|it| claims::check_audience(token, it).is_ok());
+        if let Some(own) = named.or(self.own.first()) {
+            return Ok(own.as_str());
+        }
+        if self.reserved.iter().any(|it| it == of_issuer) {
+            return Err(IssuerError::Audience.with_detail(format_args!(
+                "the issuer's audience {of_issuer:?} is that of an MCP route; the operator must give this route an `audience`"
+            )));
+        }
+        Ok(of_issuer)
     }
 }
 

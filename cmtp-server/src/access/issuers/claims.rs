@@ -68,7 +68,10 @@ pub(super) fn display_claim(claim: Option<&Value>) -> String {
     claim.map_or_else(|| "missing".to_owned(), Value::to_string)
 }
 
-fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), IssuerRefusal> {
+pub(super) fn check_audience(
+    claims: &Map<String, Value>,
+    audience: &str,
+) -> Result<(), IssuerRefusal> {
     // [ISS-10] `aud` MUST be the audience, or a list of strings that contains it.
     let is_ours = match claims.get("aud") {
         Some(Value::String(one)) => one == audience,

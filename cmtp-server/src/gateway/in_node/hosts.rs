@@ -15,7 +15,7 @@ use cmtp_spec::binding;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::RwLock;
 
-use crate::access::issuers::Issuers;
+use crate::access::issuers::{Audiences, Issuers};
 use crate::access::key_history::KeyHistory;
 use crate::config::{ANY_HOST, ApiKey, ApiSettings, Config, HttpsSettings};
 use crate::gateway::console::{Console, ShownApi};
@@ -137,6 +137,8 @@ impl Table {
         if self.console.is_some() != config.console.is_some() {
             self.by_api.retain(|name, _| name.as_str() != binding::CONSOLE_API);
         }
+        let of_mcp = config.public_apis().filter(|api| api.mcp.is_some());
+        let reserved = Vec::from_iter(of_mcp.flat_map(|api| self.own_audiences(api)));
         let mut shown = Vec::new();
         for api in config.public_apis() {
             let site = self.site(node, &api.name, |site| site);
@@ -145,7 +147,11 @@ impl Table {
                 settings.limits.default = self.limits(UserLimits::for_addresses());
             }
             settings.limits.rules.clone_from(&api.limits);
-            site.authenticator.set_audience(api.audience.as_deref());
+            site.authenticator.set_audiences(Audiences {
+                configured: api.audience.clone(),
+                own: self.own_audiences(api),
+                reserved: reserved.clone(),
+            });
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);
             site.set_withheld(api.withheld.clone());
@@ -174,6 +180,27 @@ impl Table {
         let host = config.console.as_ref().and_then(|it| it.host()).map(str::to_owned);
         self.by_host.extend(host.zip(self.console.clone().map(Host::Console)));
         self.by_api.retain(|name, _| config.listener_apis().any(|api| api == name));
+    }
+
+    /// [DOR-10] Returns the audiences that replace the issuer's for `api`. Those of an MCP route are the URLs
+    /// that its metadata announces. They never come from `Host`, in which a client could name any server.
+    fn own_audiences(&self, api: &ApiSettings) -> Vec<String> {
+        if let Some(audience) = &api.audience {
+            return vec![audience.clone()];
+        }
+        let Some(endpoint) = &api.mcp else { return Vec::new() };
+        let is_plain = self.settings.plain;
+        let mut all = Vec::new();
+        for host in api.public.iter().filter(|host| *host != ANY_HOST) {
+            // A load balancer may have the usual port.
+            let mut origins = vec![url(host, 443, false)];
+            origins.extend(is_plain.then(|| url(host, 80, true)));
+            origins.extend(self.port.map(|port| url(host, port, is_plain)));
+            for origin in origins {
+                all.extend([endpoint.as_str(), "/", ""].map(|path| format!("{origin}{path}")));
+            }
+        }
+        all
     }
 
     /// Returns the site of `api`. `adapt` gets a new one first.

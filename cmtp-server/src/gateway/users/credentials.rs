@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
-use crate::access::issuers::{Bearer, BearerError, IssuerOpenError, Issuers};
+use crate::access::issuers::{Audiences, Bearer, BearerError, IssuerOpenError, Issuers};
 use crate::access::key_history::KeyHistory;
 use crate::clock::{self, Micros};
 use crate::config::{ApiKey, ApiKeyFile, Config};
@@ -37,8 +37,7 @@ pub(crate) struct Authenticator {
     /// Whether `keys` were ever set.
     has_keys: AtomicBool,
     issuers: watch::Sender<Arc<Issuers>>,
-    /// The audience of the route, if it has its own.
-    audience: Mutex<Option<Arc<str>>>,
+    audiences: Mutex<Arc<Audiences>>,
     /// Verified tokens, each with the second at which it must be verified again.
     tokens: Cache<Digest, (Identity, u64)>,
     allows_anonymous: watch::Sender<bool>,
@@ -74,7 +73,7 @@ impl Default for Authenticator {
             keys,
             has_keys: AtomicBool::new(false),
             issuers,
-            audience: Mutex::default(),
+            audiences: Mutex::default(),
             tokens,
             allows_anonymous,
             leaves_auth,
@@ -158,12 +157,12 @@ impl Authenticator {
     }
 
     /// Call this before [`Self::configure`], whose new issuers end the reuse of verified tokens.
-    pub(crate) fn set_audience(&self, audience: Option<&str>) {
-        *self.audience.lock() = audience.map(Arc::from);
+    pub(crate) fn set_audiences(&self, audiences: Audiences) {
+        *self.audiences.lock() = Arc::new(audiences);
     }
 
-    pub(crate) fn audience(&self) -> Option<Arc<str>> {
-        self.audience.lock().clone()
+    pub(crate) fn audiences(&self) -> Arc<Audiences> {
+        Arc::clone(&self.audiences.lock())
     }
 
     pub(crate) fn allows_anonymous(&self) -> bool {
@@ -404,13 +403,13 @@ impl Authenticator {
         }
         let now = now();
         let fetches = issuers.fetch_count();
-        let audience = self.audience();
-        let mut verified = issuers.verify_bearer(token, audience.as_deref(), now);
+        let audiences = self.audiences();
+        let mut verified = issuers.verify_bearer(token, &audiences, now);
         // The provider may have replaced its keys.
         if matches!(verified, Err(BearerError::NoKeys | BearerError::Invalid(_)))
             && issuers.wait_for_fetches_since(fetches).await
         {
-            verified = issuers.verify_bearer(token, audience.as_deref(), now);
+            verified = issuers.verify_bearer(token, &audiences, now);
         }
         if is_new {
             stranger.verified(!matches!(verified, Err(BearerError::Invalid(_))));

@@ -109,6 +109,40 @@ fn a_route_with_an_audience_takes_only_its_own_tokens() {
 }
 
 #[test]
+fn a_token_for_an_mcp_route_opens_no_other_route() {
+    // [DOR-10]
+    const WIKI: &str = "http://wiki.test/mcp";
+    let public = Public::guarded("", "");
+    let upstream = public.scene.upstream.url();
+    let routes = ["wiki", "pay"].map(|name| {
+        format!(
+            "[[route]]\napi = '{name}'\nto = '{upstream}'\npublic = ['{name}.test']\nmcp = '/mcp'\n"
+        )
+    });
+    public.reload(|config| config.replace("cmtp-node-1", WIKI) + &routes.concat());
+    for api in ["wiki", "pay"] {
+        public.allow(&[api, "--group", "corp/staff"]);
+    }
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    let at_port = format!("http://pay.test:{}/mcp", public.door.port());
+    for (audience, expected) in [
+        (WIKI, [200, 401, 401]),
+        ("https://pay.test/mcp", [401, 200, 401]),
+        (at_port.as_str(), [401, 200, 401]),
+        ("http://pay.test:1/mcp", [401; 3]),
+        ("http://other.test/mcp", [401; 3]),
+    ] {
+        let claims = json!({
+            "iss": "https://login.example", "aud": audience, "iat": now, "exp": now + 600,
+            "sub": "ada", "realm_access": { "roles": ["staff"] },
+        });
+        let token = cmtp_tests::issuer::sign(1, &claims);
+        let status = |host| public.send(&with(&token, "GET /mcp").header("host", host)).status();
+        assert_eq!(["wiki.test", "pay.test:1", "other.test"].map(status), expected, "{audience}");
+    }
+}
+
+#[test]
 fn the_check_warns_of_shared_tokens_and_of_a_user_with_two_names() {
     let home = cmtp_tests::Home::empty();
     std::fs::write(home.file("jwks"), cmtp_tests::issuer::keys_of(1)).unwrap();
@@ -123,8 +157,8 @@ fn the_check_warns_of_shared_tokens_and_of_a_user_with_two_names() {
         ("audience = 'pay'", "console-client = 'page'", [false, true]),
         ("audience = 'pay'", "console-client = 'page'\nuser = 'oid'", [false, false]),
     ] {
-        let wiki = route("wiki", 1);
-        let pay = route("pay", 2);
+        let wiki = route("wiki", 1).replace("wiki.test", "*");
+        let pay = route("pay", 2).replace("mcp = '/mcp'\n", "");
         let config = format!(
             "[https]\nplain = true\nlisten = '127.0.0.1:1'\nissuers = ['corp']\n{wiki}{pay}{of_route}\n{issuer}{of_issuer}"
         );
