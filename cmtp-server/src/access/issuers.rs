@@ -68,8 +68,8 @@ impl Issuers {
         Self::default().reopen(config)
     }
 
-    /// Loads the issuers of a new configuration, reusing the keys of those whose name and key
-    /// source are unchanged.
+    /// Loads the issuers of a new configuration. One whose name and key source are unchanged keeps its
+    /// keys until they have been fetched again.
     ///
     /// # Errors
     /// As [`Issuers::open`].
@@ -79,7 +79,10 @@ impl Issuers {
                 previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
             };
             let source = match self.oidc.iter().find(is_same) {
-                Some(previous) => Arc::clone(&previous.source),
+                Some(previous) => {
+                    previous.source.fetch_now();
+                    Arc::clone(&previous.source)
+                }
                 None => Arc::new(
                     Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
                         .map_err(|source| IssuerOpenError {

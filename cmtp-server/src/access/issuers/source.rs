@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use cmtp_base::files::FileStamp;
-use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest};
+use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse};
 use cmtp_spec::limits;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -86,8 +86,17 @@ impl Source {
 
     /// Triggers a fetch because a token matched no known key, subject to a rate limit.
     pub(super) fn request_fetch(&self) {
+        self.fetch_if(|progress| progress.request(clock::monotonic()));
+    }
+
+    /// [ISS-28] Triggers a fetch for a reload. Tokens must not be able to delay it, so it has no rate limit.
+    pub(super) fn fetch_now(&self) {
+        self.fetch_if(FetchProgress::schedule);
+    }
+
+    fn fetch_if(&self, schedule: impl FnOnce(&mut FetchProgress) -> bool) {
         if let Self::Url { state, wake } = self
-            && state.progress.send_if_modified(|progress| progress.request(clock::monotonic()))
+            && state.progress.send_if_modified(schedule)
         {
             // Fails only if a wakeup is already pending or the thread has exited.
             let _woken = wake.try_send(());
@@ -192,15 +201,21 @@ impl FetchProgress {
             return false;
         }
         self.bucket.charge(self.rate, 1, now);
+        self.schedule()
+    }
+
+    /// Schedules a fetch, and returns whether none was scheduled before.
+    const fn schedule(&mut self) -> bool {
+        let is_new = self.wanted <= self.started;
         self.wanted = self.started + 1;
-        true
+        is_new
     }
 }
 
 /// Timing of key set fetches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FetchSchedule {
-    /// Interval between regular fetches.
+    /// Maximum interval between regular fetches.
     pub(super) interval: Duration,
     /// Interval after a failed fetch, and between fetches that tokens trigger.
     pub(super) min_interval: Duration,
@@ -231,8 +246,7 @@ impl Fetcher {
     fn run(self, woken: &Receiver<()>) {
         loop {
             self.state.progress.send_modify(|progress| progress.started += 1);
-            let wait =
-                if self.fetch_once() { self.schedule.interval } else { self.schedule.min_interval };
+            let wait = self.fetch_once().max(self.schedule.min_interval);
             self.state.progress.send_modify(|progress| progress.completed = progress.started);
             match woken.recv_timeout(wait) {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
@@ -241,17 +255,18 @@ impl Fetcher {
         }
     }
 
-    fn fetch_once(&self) -> bool {
+    /// Returns the time for which the result is fresh.
+    fn fetch_once(&self) -> Duration {
         let fetched = fetch(&self.url, self.schedule.timeout);
         let (issuer, url) = (&self.issuer, &self.url);
         match fetched {
-            Ok(keys) => {
+            Ok(Fetched { keys, max_age }) => {
                 let had_failed = self.state.trouble.lock().take().is_some();
                 if self.state.keys.lock().is_none() || had_failed {
                     tracing::info!(issuer, keys = keys.len(), "fetched issuer keys");
                 }
                 *self.state.keys.lock() = Some(Arc::new(keys));
-                true
+                max_age.min(self.schedule.interval)
             }
             Err(error) => {
                 let trouble = error.to_string();
@@ -259,17 +274,23 @@ impl Fetcher {
                 if self.state.trouble.lock().replace(trouble.clone()) != Some(trouble) {
                     tracing::warn!(issuer, url, %error, "{LOAD_FAILED}");
                 }
-                false
+                Duration::ZERO
             }
         }
     }
+}
+
+/// A key set from a URL.
+struct Fetched {
+    keys: KeySet,
+    max_age: Duration,
 }
 
 /// Loads the current keys, blocking until done.
 pub(super) fn load(source: &KeySource) -> Result<KeySet, KeySetError> {
     match source {
         KeySource::File(path) => read(path),
-        KeySource::Url(url) => fetch(url, FetchSchedule::default().timeout),
+        KeySource::Url(url) => Ok(fetch(url, FetchSchedule::default().timeout)?.keys),
     }
 }
 
@@ -316,18 +337,30 @@ pub(super) fn client() -> HttpClient {
     HttpClient::new("cmtpd", optional_proxy())
 }
 
-fn fetch(url: &str, timeout: Duration) -> Result<KeySet, KeySetError> {
+fn fetch(url: &str, timeout: Duration) -> Result<Fetched, KeySetError> {
     let limits = HttpLimits { timeout, body_max: limits::JWKS_MAX };
     let response = client().send_blocking(HttpRequest::get(url), limits)?;
     let status = response.status().as_u16();
     if status != 200 {
         return Err(KeySetError::Status { status });
     }
+    let max_age = max_age(&response);
     match response.into_body() {
-        Ok(bytes) => KeySet::parse(&bytes),
+        Ok(bytes) => Ok(Fetched { keys: KeySet::parse(&bytes)?, max_age }),
         Err(HttpError::TooLong { .. }) => Err(KeySetError::TooLong),
         Err(error) => Err(error.into()),
     }
+}
+
+/// [ISS-28] Returns the time for which a response may be cached, which is unlimited if it does not say.
+fn max_age(response: &HttpResponse) -> Duration {
+    let lines = response.headers().get_all("cache-control").iter();
+    let directives = lines.filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(','));
+    let seconds = |directive: &str| match directive.trim().to_ascii_lowercase().as_str() {
+        "no-cache" | "no-store" => Some(0),
+        other => other.strip_prefix("max-age=")?.trim_matches('"').parse::<u64>().ok(),
+    };
+    directives.filter_map(seconds).min().map_or(Duration::MAX, Duration::from_secs)
 }
 
 /// Burst size of fetches that tokens trigger. A key rotation is picked up immediately, but a flood

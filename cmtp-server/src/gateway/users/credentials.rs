@@ -38,8 +38,7 @@ pub(crate) struct Authenticator {
     has_keys: AtomicBool,
     issuers: watch::Sender<Arc<Issuers>>,
     audiences: Mutex<Arc<Audiences>>,
-    /// Verified tokens, each with the second at which it must be verified again.
-    tokens: Cache<Digest, (Identity, u64)>,
+    tokens: Cache<Digest, KnownToken>,
     allows_anonymous: watch::Sender<bool>,
     /// Whether the API checks its own credentials.
     leaves_auth: watch::Sender<bool>,
@@ -62,6 +61,16 @@ struct KnownKey {
     expires: Option<u64>,
     /// The time at which the key's name was added, in microseconds since 1970.
     since: u64,
+}
+
+/// A token that has been verified.
+#[derive(Clone, Debug)]
+struct KnownToken {
+    identity: Identity,
+    /// The second at which it must be verified again.
+    until: u64,
+    /// The number of fetches of key sets before it was verified.
+    fetches: u64,
 }
 
 impl Default for Authenticator {
@@ -386,13 +395,15 @@ impl Authenticator {
         let digest = Digest::of(token.as_bytes());
         let now = clock::now_seconds;
         let issuers = Arc::clone(&self.issuers.borrow());
-        let is_current = |(identity, until): &(Identity, u64)| {
-            now() < *until
-                && matches!(&identity.credential, Credential::Token { issuers: own, .. } if Arc::ptr_eq(own, &issuers))
+        let is_current = |known: &KnownToken| {
+            now() < known.until
+                // [ISS-28] A fetch may have withdrawn the token's key.
+                && known.fetches == issuers.fetch_count()
+                && matches!(&known.identity.credential, Credential::Token { issuers: own, .. } if Arc::ptr_eq(own, &issuers))
         };
         let known = self.tokens.get(&digest);
-        if let Some((identity, _)) = known.as_ref().filter(|it| is_current(it)) {
-            return Ok(identity.clone());
+        if let Some(known) = known.as_ref().filter(|it| is_current(it)) {
+            return Ok(known.identity.clone());
         }
         // [DOR-28] A token that was valid before needs no turn, and neither does one that is not verified.
         let is_new = known.is_none()
@@ -426,7 +437,8 @@ impl Authenticator {
                 let credential = Credential::Token { expires, issuers, is_for_console };
                 let identity = Identity { user: Arc::new(bearer.user), credential };
                 let until = bearer.expires.min(now + CACHE_SECONDS);
-                self.tokens.insert(digest, (identity.clone(), until));
+                self.tokens
+                    .insert(digest, KnownToken { identity: identity.clone(), until, fetches });
                 Ok(identity)
             }
             Err(BearerError::Foreign) => self.anonymous(FOREIGN_TOKEN),
@@ -530,7 +542,7 @@ const KEY_CHANGED: &str = "the groups or the expiry of the API key have changed"
 const UNKNOWN_KEY: &str = "this server does not know the API key";
 const FOREIGN_KEY: &str = "X-Api-Key is not a key of this server; send the whole key, which starts with cmtp_. If the API checks its own keys, the operator can pass --auth api";
 const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this server trusts. If the API checks its own tokens, the operator can pass --auth api";
-/// Time for which a verified token is not verified again, so also the delay after a provider has
-/// withdrawn a key.
+/// Time for which a verified token is not verified again, so also the delay after a key has been
+/// removed from a file.
 const CACHE_SECONDS: u64 = 60;
 const TOKENS_MAX: usize = 16_384;

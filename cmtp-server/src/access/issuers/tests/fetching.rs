@@ -21,6 +21,8 @@ use crate::config::{Config, KeySource};
 enum MockResponse {
     /// 200 with this body.
     Keys(String),
+    /// 200 with this `cache-control` and an empty key set.
+    Cached(&'static str),
     Status(u16, &'static str),
     /// A body that never ends.
     Endless,
@@ -96,6 +98,10 @@ fn respond(stream: &mut TcpStream, response: MockResponse) -> Option<()> {
         MockResponse::Keys(body) => {
             let length = body.len();
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}").ok()
+        }
+        MockResponse::Cached(control) => {
+            let head = format!("HTTP/1.1 200 OK\r\ncache-control: {control}\r\ncontent-length: 11");
+            write!(stream, "{head}\r\n\r\n{{\"keys\":[]}}").ok()
         }
         MockResponse::Status(status, more) => {
             write!(stream, "HTTP/1.1 {status} x\r\ncontent-length: 0\r\n{more}\r\n").ok()
@@ -245,6 +251,24 @@ fn rate_limits_fetches_for_unknown_keys() {
     let late = forge.claim("exp", 5).token();
     assert_eq!(verify(&issuers, &late), Err(IssuerError::Expired));
     assert!(server.requests.recv_timeout(QUIET_PERIOD).is_err());
+}
+
+#[test]
+fn fetches_again_after_a_shorter_max_age() {
+    // [ISS-28]
+    for (control, schedule, is_fetched) in [
+        ("public, Max-Age=0", FetchSchedule { interval: LONG, ..QUICK }, true),
+        ("no-cache", FetchSchedule { interval: LONG, ..QUICK }, true),
+        ("max-age=600", FetchSchedule { interval: LONG, ..QUICK }, false),
+        ("max-age=600", QUICK, true),
+        ("max-age=0", SELDOM, false),
+    ] {
+        let server = Server::new(MockResponse::Cached(control));
+        let _issuers = issuers(&server, FetchSchedule { timeout: TIMEOUT, ..schedule });
+        server.wait_for_request();
+        let wait = if is_fetched { TIMEOUT } else { QUIET_PERIOD };
+        assert_eq!(server.requests.recv_timeout(wait).is_ok(), is_fetched, "{control}");
+    }
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Clients that log in only when they are told to, and people who follow a link.
 
+use cmtp_tests::issuer::{KeyServer, keys_of};
+use cmtp_tests::witness::until;
 use serde_json::{Value, json};
 
 use super::{Public, basic, signed_token, token};
@@ -85,6 +87,20 @@ fn another_sites_link_leads_to_a_page_from_which_a_person_can_continue() {
         public.rejects(&from("cross-site", dest, line), 403).problem();
     }
     public.passes(&from("same-origin", "document", "GET /orders/7"));
+}
+
+#[test]
+fn a_reload_drops_a_key_that_the_provider_has_withdrawn() {
+    // [ISS-28]
+    let public = Public::guarded("", "");
+    let server = KeyServer::new(keys_of(1));
+    let file = public.scene.home.file("jwks");
+    public.reload(|config| config.replace(file.to_str().unwrap(), &server.url));
+    let call = with(&token("ada"), "GET /");
+    until("the key is fetched", || (public.send(&call).status() == 200).then_some(()));
+    server.set(Some(keys_of(2)));
+    public.reload(|config| config);
+    until("the key is dropped", || (public.send(&call).status() == 401).then_some(()));
 }
 
 #[test]
