@@ -276,7 +276,8 @@ fn a_group_overage_does_not_bypass_a_policy() {
     let (is_in, is_served, said) = called("groups", json!(staff));
     assert!(is_in && is_served, "{said}");
     let contractor = [staff, vec!["contractors".to_owned()]].concat();
-    for groups in [json!("contractors"), json!(contractor)] {
+    // [ISS-29] Without the claim, the user may be a contractor.
+    for groups in [json!("contractors"), json!(contractor), Value::Null] {
         let (is_in, is_served, said) = called("groups", groups);
         assert!(is_in && !is_served, "{said}");
     }

@@ -197,7 +197,7 @@ impl Issuers {
         };
         subject.groups.iter().all(|group| has_provider(group))
             && subject.attributes.iter().all(|(name, value)| {
-                if name == binding::LOGIN_USER {
+                if name == binding::LOGIN_USER || PROVIDER_LISTS.contains(&name.as_str()) {
                     return value.split(' ').all(has_provider);
                 }
                 oidc().any(|it| it.settings.attributes.contains_key(name))
@@ -287,8 +287,9 @@ impl Issuer {
         persona: &PublicKey,
         now: u64,
     ) -> Result<Attested, IssuerRefusal> {
-        let subject = self.subject(token, &self.settings, Some(persona), now)?;
+        let mut subject = self.subject(token, &self.settings, Some(persona), now)?;
         self.purpose().check_login(&token.claims)?;
+        self.purpose().mark_uncertain(&token.claims, &mut subject);
         let user = self.purpose().user(&token.claims).map(|user| user.id);
         let providers = vec![self.settings.name.clone()];
         let grant_seconds = Some(self.options.grant_seconds_or_default());
@@ -335,6 +336,12 @@ impl Attested {
         self.users.extend(other.users);
         self.subject.groups.extend(other.subject.groups);
         for (attribute, value) in other.subject.attributes {
+            if PROVIDER_LISTS.contains(&attribute.as_str())
+                && let Some(list) = self.subject.attributes.get_mut(&attribute)
+            {
+                *list = format!("{list} {value}");
+                continue;
+            }
             match self.subject.attributes.insert(attribute, value.clone()) {
                 Some(previous) if previous != value => return Err(IssuerError::Conflict.into()),
                 _ => {}
@@ -400,11 +407,13 @@ impl IssuerCheck {
         }
         let purpose = Purpose { settings: &self.settings, options: &self.options };
         let settings = if self.options.is_for_door { &purpose.at_door() } else { &self.settings };
-        let subject = claims::verify(&token, settings, &self.keys, persona, Micros(now).seconds())?;
+        let mut subject =
+            claims::verify(&token, settings, &self.keys, persona, Micros(now).seconds())?;
         match self.options.is_for_door {
             true => purpose.check_door(&token.claims, false).and(purpose.check_user(&token.claims)),
             false => purpose.check_login(&token.claims),
         }?;
+        purpose.mark_uncertain(&token.claims, &mut subject);
         Ok(subject)
     }
 
@@ -444,6 +453,9 @@ pub struct IssuerOpenError {
     /// The underlying error.
     pub source: KeySetError,
 }
+
+/// The attributes that list providers, separated by spaces.
+const PROVIDER_LISTS: &[&str] = &[binding::GROUPS_MISSING];
 
 #[cfg(test)]
 mod tests;

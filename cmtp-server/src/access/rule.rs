@@ -87,6 +87,10 @@ impl Access<'_> {
         if reading != *target {
             refusal.detail += ", and a server may read the path in that way";
         }
+        if decision.is_forbidden() && user.attribute(binding::GROUPS_MISSING).is_some() {
+            refusal.detail +=
+                "; the token does not list its groups, so a `forbid` for any of them applies";
+        }
         Err(Refusal { detail: format!("user {}: {}", user.id(), refusal.detail), ..refusal })
     }
 

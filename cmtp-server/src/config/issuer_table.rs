@@ -74,7 +74,7 @@ impl IssuerTable {
                 clients: Some(options.clients).filter(|it| !it.is_empty()),
                 user: options.user_claim,
                 grant_seconds: options.grant_seconds,
-                require_groups: options.requires_groups.then_some(true),
+                require_groups: options.requires_groups,
                 attributes: settings.attributes.clone(),
                 ..Self::default()
             }
@@ -244,7 +244,7 @@ impl IssuerTable {
             is_for_door: self.door == Some(true),
             clients,
             user_claim: self.user.clone().map(|claim| check_text("user", claim)).transpose()?,
-            requires_groups: self.require_groups == Some(true),
+            requires_groups: self.require_groups,
             has_max_age: self.max_age.is_some(),
             grant_seconds: self.grant_seconds,
         })

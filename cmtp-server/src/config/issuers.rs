@@ -44,8 +44,9 @@ pub struct IssuerOptions {
     pub clients: Vec<String>,
     /// The claim that names the user. Default: `sub`.
     pub user_claim: Option<String>,
-    /// Whether a token without the claim for groups is rejected.
-    pub requires_groups: bool,
+    /// Whether a token without the claim for groups is rejected, or has no groups. By default it is accepted,
+    /// and each `forbid` for one of the provider's groups applies to it.
+    pub requires_groups: Option<bool>,
     /// Whether `max-age` is set. Only then does it apply at a shared door.
     pub has_max_age: bool,
     /// The public client as which the console logs users in.

@@ -39,11 +39,21 @@ struct EvaluatorInner {
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
+    group_forbids: Vec<GroupForbid>,
     authorizer: Authorizer,
     persona: EntityTypeName,
     group: EntityTypeName,
     fqmn: EntityTypeName,
     actions: BTreeMap<&'static str, EntityUid>,
+}
+
+/// A `forbid` that names groups.
+#[derive(Debug)]
+struct GroupForbid {
+    /// A set with only this policy.
+    alone: PolicySet,
+    id: String,
+    groups: BTreeSet<String>,
 }
 
 impl Evaluator {
@@ -71,6 +81,7 @@ impl Evaluator {
             doors: builder.doors,
             misspelled: builder.misspelled,
             forbids: builder.forbids,
+            group_forbids: builder.group_forbids,
             authorizer: Authorizer::new(),
             persona: name("Persona")?,
             group: name("Group")?,
@@ -82,10 +93,17 @@ impl Evaluator {
 
     pub(crate) fn decide(&self, input: &Input<'_>) -> Decision {
         // Deny a request that can't be expressed in Cedar.
-        let Some(response) = self.inner.authorize(input) else {
+        let Some(response) = self.inner.authorize(input, &self.inner.policies) else {
             return Decision { is_allowed: false, policies: Vec::new() };
         };
-        self.inner.decision(&response)
+        let decision = self.inner.decision(&response);
+        if decision.is_forbidden() {
+            return decision;
+        }
+        let forbids = self.inner.group_forbids.iter().filter(|it| self.inner.may_apply(it, input));
+        let mut policies = Vec::from_iter(forbids.map(|it| it.id.clone()));
+        policies.sort();
+        if policies.is_empty() { decision } else { Decision { is_allowed: false, policies } }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = &str> {
@@ -130,7 +148,7 @@ impl Evaluator {
 }
 
 impl EvaluatorInner {
-    fn authorize(&self, input: &Input<'_>) -> Option<Response> {
+    fn authorize(&self, input: &Input<'_>, policies: &PolicySet) -> Option<Response> {
         let principal = self.persona(input.principal, input.subject)?;
         let resource = self.resource(&PolicyName::of(input.target))?;
         let action = self.actions.get(Action::of(input.target).name())?.clone();
@@ -138,7 +156,25 @@ impl EvaluatorInner {
         let context = Context::from_pairs([("granted".to_owned(), granted)]).ok()?;
         let request = Request::new(principal.uid(), action, resource.uid(), context, None).ok()?;
         let entities = Entities::from_entities([principal, resource], None).ok()?;
-        Some(self.authorizer.is_authorized(&request, &self.policies, &entities))
+        Some(self.authorizer.is_authorized(&request, policies, &entities))
+    }
+
+    /// [POL-21] Returns whether `forbid` is satisfied if the subject also has some of its uncertain groups.
+    fn may_apply(&self, forbid: &GroupForbid, input: &Input<'_>) -> bool {
+        let uncertain =
+            Vec::from_iter(forbid.groups.iter().filter(|it| input.subject.is_uncertain(it)));
+        if uncertain.len() > UNCERTAIN_MAX {
+            return true;
+        }
+        // Each bit selects a group. Adding all at once would satisfy an `unless` too.
+        (1..1_u32 << uncertain.len()).any(|selection| {
+            let mut subject = input.subject.clone();
+            let selected =
+                uncertain.iter().enumerate().filter(|(bit, _)| selection & (1 << bit) != 0);
+            subject.groups.extend(selected.map(|(_, group)| (*group).clone()));
+            let response = self.authorize(&Input { subject: &subject, ..*input }, &forbid.alone);
+            response.is_none_or(|it| self.decision(&it).is_forbidden())
+        })
     }
 
     fn persona(&self, id: &str, subject: &Subject) -> Option<Entity> {
@@ -186,6 +222,7 @@ struct SetBuilder {
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
+    group_forbids: Vec<GroupForbid>,
 }
 
 impl SetBuilder {
@@ -229,6 +266,7 @@ impl SetBuilder {
         for (position, policy) in policies {
             self.check_spelling(file, policy, text, position)?;
             self.action_warnings.extend(action_warnings(policy));
+            self.group_forbids.extend(group_forbid(policy)?);
         }
         Ok(())
     }
@@ -311,6 +349,20 @@ impl SetBuilder {
     }
 }
 
+fn group_forbid(policy: &Policy) -> Result<Option<GroupForbid>, PolicyError> {
+    if policy.effect() != Effect::Forbid {
+        return Ok(None);
+    }
+    let literals = policy.entity_literals();
+    let groups = literals.iter().filter(|uid| uid.type_name().basename() == "Group");
+    let groups = BTreeSet::from_iter(groups.map(|uid| uid.id().unescaped().to_owned()));
+    if groups.is_empty() {
+        return Ok(None);
+    }
+    let alone = PolicySet::from_policies([policy.clone()]).map_err(library)?;
+    Ok(Some(GroupForbid { alone, id: AsRef::<str>::as_ref(policy.id()).to_owned(), groups }))
+}
+
 /// [DOR-2] `@door` MUST name an API, and be on a `permit` for one DID.
 fn door_policy(policy: &Policy, api: &str) -> Option<DoorPolicy> {
     let PrincipalConstraint::Eq(principal) = policy.principal_constraint() else { return None };
@@ -361,5 +413,7 @@ fn library(error: impl ToString) -> PolicyError {
 const SCHEMA: &str = include_str!("schema.cedarschema");
 const DOOR_FIX: &str = "write @door(\"API\") permit (principal == Persona::\"DID\", …), as printed \
                         by `cmtpd door policy`";
+/// Maximum number of uncertain groups whose combinations are tried for one policy, in 255 evaluations.
+const UNCERTAIN_MAX: usize = 8;
 /// Maximum number of characters of a source line in an error.
 const EXCERPT_MAX: usize = 80;

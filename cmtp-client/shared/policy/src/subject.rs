@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::mesh::PeerSettings;
-use cmtp_spec::limits;
+use cmtp_spec::{binding, limits};
 use serde::{Deserialize, Serialize};
 
 /// The groups and attributes of a persona. Policies see these in addition to its DID.
@@ -62,6 +62,18 @@ impl Subject {
         vouched.groups.retain(|group| peer.vouch.contains(group));
         vouched.attributes.retain(|name, _| peer.vouch_attributes.contains(name));
         vouched
+    }
+
+    /// [ISS-29] Returns whether a provider's token has left it open whether the subject is in `group`.
+    #[cfg_attr(not(feature = "cedar"), expect(dead_code, reason = "only Cedar reads it"))]
+    pub(crate) fn is_uncertain(&self, group: &str) -> bool {
+        let Some((provider, _)) = group.split_once('/') else { return false };
+        let lists_provider = |attribute: &str| {
+            self.attributes
+                .get(attribute)
+                .is_some_and(|all| all.split(' ').any(|it| it == provider))
+        };
+        lists_provider(binding::GROUPS_MISSING)
     }
 
     /// Appends an unambiguous, length-prefixed encoding to `out`.

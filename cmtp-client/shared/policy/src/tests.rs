@@ -41,6 +41,45 @@ fn decide_without_subject(policies: &Policies, target: &str) -> String {
 }
 
 #[test]
+fn a_forbid_applies_if_it_would_with_uncertain_groups() {
+    // [POL-21]
+    let attributes = BTreeMap::from([("groups-missing".to_owned(), "school corp".to_owned())]);
+    let subject = Subject { attributes, ..Subject::default() };
+    let groups =
+        |count: u8| Vec::from_iter((0..count).map(|it| format!("Group::\"corp/{it}\""))).join(", ");
+    let elsewhere = |count| {
+        format!("when {{ principal in [{}] && resource in Fqmn::\"0xS:b\" }}", groups(count))
+    };
+    for (condition, expected) in [
+        (r#"when { principal in Group::"corp/a" }"#, "denied: a#1"),
+        (
+            r#"when { principal in Group::"corp/a" } unless { principal in Group::"corp/b" }"#,
+            "denied: a#1",
+        ),
+        (
+            r#"when { principal in Group::"corp/a" && principal in Group::"school/b" }"#,
+            "denied: a#1",
+        ),
+        (r#"when { principal in [Group::"other/a", Group::"corp"] }"#, "allowed: a#0"),
+        (elsewhere(8).as_str(), "allowed: a#0"),
+        (elsewhere(9).as_str(), "denied: a#1"),
+    ] {
+        let policies = set(&format!(
+            "permit (principal, action, resource); forbid (principal, action, resource) {condition};"
+        ));
+        assert_eq!(
+            decide(&policies, &subject, GrantedBy::Session, "0xS:a"),
+            expected,
+            "{condition}"
+        );
+        assert_eq!(decide_without_subject(&policies, "0xS:a"), "allowed: a#0");
+    }
+    // An uncertain group satisfies no permit.
+    let policies = set(r#"permit (principal in Group::"corp/a", action, resource);"#);
+    assert_eq!(decide(&policies, &subject, GrantedBy::Session, "0xS:a"), "denied");
+}
+
+#[test]
 fn nothing_is_allowed_unless_something_permits_it_and_nothing_forbids_it() {
     // [POL-1] [POL-8]
     assert_eq!(decide_without_subject(&set(""), "0xS:a"), "denied");

@@ -180,10 +180,12 @@ impl Issuers {
             purpose.check_door(&token.claims, issuer.device.is_some())?;
             Ok((token, subject))
         };
-        let (token, subject) = verify().map_err(|refusal: IssuerRefusal| match refusal.error {
-            IssuerError::NoKeys => BearerError::NoKeys,
-            _ => BearerError::Invalid(refusal.to_string()),
-        })?;
+        let (token, mut subject) =
+            verify().map_err(|refusal: IssuerRefusal| match refusal.error {
+                IssuerError::NoKeys => BearerError::NoKeys,
+                _ => BearerError::Invalid(refusal.to_string()),
+            })?;
+        purpose.mark_uncertain(&token.claims, &mut subject);
         let no_user = || {
             BearerError::Invalid(format!(
                 "{} is missing, too long or not a string",

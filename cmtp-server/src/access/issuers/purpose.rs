@@ -1,6 +1,8 @@
 //! The purpose of a provider's token, and its user. A token serves either a login or a shared door.
 
 use cmtp_codec::http::DoorUser;
+use cmtp_policy::Subject;
+use cmtp_spec::binding;
 use serde_json::{Map, Value};
 
 use super::claims::find;
@@ -107,9 +109,22 @@ impl Purpose<'_> {
         }
     }
 
-    /// A user whose groups are missing would evade the policies that forbid one of them.
+    /// [ISS-29] Records in `subject` that its token leaves groups uncertain, so that it evades no `forbid`.
+    pub(super) fn mark_uncertain(self, claims: &Map<String, Value>, subject: &mut Subject) {
+        let Some(path) = &self.settings.groups else { return };
+        let attribute = match find(claims, path) {
+            None | Some(Value::Null) if self.options.requires_groups.is_none() => {
+                binding::GROUPS_MISSING
+            }
+            _ => return,
+        };
+        subject.attributes.insert(attribute.to_owned(), self.settings.name.clone());
+    }
+
+    /// Rejects a token without its groups, if the operator requires them.
     pub(super) fn check_groups(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
-        let required = self.settings.groups.as_ref().filter(|_| self.options.requires_groups);
+        let required =
+            self.settings.groups.as_ref().filter(|_| self.options.requires_groups == Some(true));
         match required.filter(|path| find(claims, path).is_none_or(Value::is_null)) {
             Some(path) => Err(IssuerError::Groups
                 .with_detail(format_args!("{path} is missing, and require-groups is set"))),

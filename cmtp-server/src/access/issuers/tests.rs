@@ -151,7 +151,9 @@ fn accepts_valid_tokens() {
     }
     // [ISS-13]
     for none in [plain().without("groups"), plain().claim("groups", Value::Null)] {
-        assert_eq!(verify(&issuers, &none.token()), Ok(Subject::default()));
+        // [ISS-29]
+        let found = verify(&issuers, &none.token()).unwrap();
+        assert!(found.groups.is_empty() && found.attributes["groups-missing"] == "corp");
     }
     for text in ["Domain Users", "CN=Staff,OU=Groups,DC=corp", "CORP\\staff"] {
         let found = verify(&issuers, &plain().claim("groups", text).token());
@@ -192,7 +194,8 @@ fn accepts_valid_tokens() {
         let issuers = Issuers::open(&config).unwrap();
         let mut forge = plain();
         forge.claims.extend(nested.as_object().unwrap().clone());
-        assert_eq!(verify(&issuers, &forge.token()), Ok(groups(expected)), "{path}");
+        let found = verify(&issuers, &forge.token()).unwrap();
+        assert_eq!(found.groups, groups(expected).groups, "{path}");
     }
 }
 
@@ -631,6 +634,8 @@ fn merges_issuers_and_rejects_conflicts() {
     );
     let contradicted = all(&[plain().claim("dept", "x"), school().claim("faculty", "y")]);
     assert_eq!(contradicted, Err(IssuerError::Conflict));
+    let neither = all(&[plain().without("groups"), school().without("groups")]).unwrap();
+    assert_eq!(neither.attributes["groups-missing"], "corp school");
     assert_eq!(all(&[plain(), plain()]), Err(IssuerError::Repeated));
     let half = limits::GROUPS_MAX / 2 + 1;
     let many = json!((0..half).map(|i| i.to_string()).collect::<Vec<_>>());

@@ -47,6 +47,22 @@ fn a_login_token_is_no_password() {
 }
 
 #[test]
+fn a_token_without_its_groups_escapes_no_forbid() {
+    // [ISS-29] [POL-21]
+    let policy = r#"permit (principal == Persona::"corp/ada", action, resource);
+        forbid (principal in Group::"corp/contractors", action, resource in Fqmn::"0xS:shop:pay");"#;
+    let shared = Shared::new(policy, &[]);
+    let mut all = claims("ada", &[]);
+    shared.passes(&with(&sign(1, &all), "GET /pay"));
+    all.as_object_mut().unwrap().remove("realm_access");
+    shared.passes(&with(&sign(1, &all), "GET /orders"));
+    let pay = with(&sign(1, &all), "GET /pay");
+    assert!(shared.rejects(&pay, 403).contains("does not list its groups"));
+    configure(&shared, "require-groups = false", &pay, 200);
+    shared.scene.audit();
+}
+
+#[test]
 fn an_access_token_lasts_until_it_expires() {
     // [DOR-10]
     let shared = Shared::new(STAFF, &[]);
