@@ -1255,6 +1255,8 @@ pub mod binding {
     pub const CONSOLE_OTHER: &str = "_other";
     /// Attribute of the user of a look, with the value `key:API` or `token`.
     pub const LOOK_ATTRIBUTE: &str = "look";
+    /// Attribute of a grant or of a door's user: the providers whose token has its groups in one string that may be a list.
+    pub const GROUPS_JOINED: &str = "groups-joined";
     /// Attribute of a grant or of a door's user: the providers whose token lacks the claim for groups.
     pub const GROUPS_MISSING: &str = "groups-missing";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.

@@ -455,7 +455,7 @@ pub struct IssuerOpenError {
 }
 
 /// The attributes that list providers, separated by spaces.
-const PROVIDER_LISTS: &[&str] = &[binding::GROUPS_MISSING];
+const PROVIDER_LISTS: &[&str] = &[binding::GROUPS_JOINED, binding::GROUPS_MISSING];
 
 #[cfg(test)]
 mod tests;

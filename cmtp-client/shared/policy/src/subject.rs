@@ -64,16 +64,28 @@ impl Subject {
         vouched
     }
 
-    /// [ISS-29] Returns whether a provider's token has left it open whether the subject is in `group`.
+    /// [ISS-30] Returns whether a provider may use `character` to join several groups in one string.
+    pub const fn is_separator(character: char) -> bool {
+        character.is_whitespace() || matches!(character, ',' | ';' | '|')
+    }
+
+    /// [ISS-29] [ISS-30] Returns whether a provider's token has left it open whether the subject is in `group`.
     #[cfg_attr(not(feature = "cedar"), expect(dead_code, reason = "only Cedar reads it"))]
     pub(crate) fn is_uncertain(&self, group: &str) -> bool {
-        let Some((provider, _)) = group.split_once('/') else { return false };
+        let Some((provider, name)) = group.split_once('/') else { return false };
         let lists_provider = |attribute: &str| {
             self.attributes
                 .get(attribute)
                 .is_some_and(|all| all.split(' ').any(|it| it == provider))
         };
+        // With a space for each separator and at both ends, only whole words match.
+        let words = |text: &str| format!(" {} ", text.replace(Self::is_separator, " "));
+        let has_name = |own: &String| {
+            own.split_once('/')
+                .is_some_and(|(of, text)| of == provider && words(text).contains(&words(name)))
+        };
         lists_provider(binding::GROUPS_MISSING)
+            || lists_provider(binding::GROUPS_JOINED) && self.groups.iter().any(has_name)
     }
 
     /// Appends an unambiguous, length-prefixed encoding to `out`.

@@ -276,4 +276,4 @@ const SUBJECT_MAX: u64 = limits::SESSION_COOKIE_MAX / 4 * 3;
 const ENTRA_BACKDATING: u64 = 300;
 const ENTRA_LIFETIME: u64 = 3600 + ENTRA_BACKDATING;
 /// Claims whose value is a space-separated list.
-const SCOPES: [&str; 2] = ["scope", "scp"];
+pub(super) const SCOPES: [&str; 2] = ["scope", "scp"];

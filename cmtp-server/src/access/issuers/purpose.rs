@@ -5,7 +5,7 @@ use cmtp_policy::Subject;
 use cmtp_spec::binding;
 use serde_json::{Map, Value};
 
-use super::claims::find;
+use super::claims::{SCOPES, find};
 use super::error::{IssuerError, IssuerRefusal};
 use crate::config::{Binding, IssuerOptions, IssuerSettings};
 
@@ -109,12 +109,17 @@ impl Purpose<'_> {
         }
     }
 
-    /// [ISS-29] Records in `subject` that its token leaves groups uncertain, so that it evades no `forbid`.
+    /// [ISS-29] [ISS-30] Records in `subject` that its token leaves groups uncertain, so that it evades no `forbid`.
     pub(super) fn mark_uncertain(self, claims: &Map<String, Value>, subject: &mut Subject) {
         let Some(path) = &self.settings.groups else { return };
         let attribute = match find(claims, path) {
             None | Some(Value::Null) if self.options.requires_groups.is_none() => {
                 binding::GROUPS_MISSING
+            }
+            Some(Value::String(text))
+                if text.contains(Subject::is_separator) && !SCOPES.contains(&path.as_str()) =>
+            {
+                binding::GROUPS_JOINED
             }
             _ => return,
         };

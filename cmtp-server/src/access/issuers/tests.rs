@@ -157,7 +157,7 @@ fn accepts_valid_tokens() {
     }
     for text in ["Domain Users", "CN=Staff,OU=Groups,DC=corp", "CORP\\staff"] {
         let found = verify(&issuers, &plain().claim("groups", text).token());
-        assert_eq!(found, Ok(groups(&[text])));
+        assert_eq!(found.unwrap().groups, groups(&[text]).groups);
     }
     // The most groups that Entra ID sends, as ids.
     let ids: Vec<_> = (0..200).map(|i| format!("{i:08}-0000-4000-8000-000000000000")).collect();

@@ -76,6 +76,29 @@ fn an_access_token_lasts_until_it_expires() {
 }
 
 #[test]
+fn groups_in_one_text_escape_no_forbid_and_gain_no_permit() {
+    // [ISS-30]
+    let policy = r#"permit (principal == Persona::"corp/ada", action, resource);
+        permit (principal in Group::"corp/staff", action, resource);
+        forbid (principal, action, resource)
+        when { principal in [Group::"corp/contractors", Group::"corp/Night Shift", Group::"corp/CN=a,DC=b"] };"#;
+    let shared = Shared::new(policy, &[]);
+    let call = |user: &str, roles: Value| {
+        call_with(json!({ "sub": user, "realm_access": { "roles": roles } }))
+    };
+    for text in ["staff contractors", "contractors|staff", "a Night Shift b", "CN=c,DC=b;CN=a,DC=b"]
+    {
+        shared.rejects(&call("ada", json!(text)), 403);
+    }
+    for roles in [json!("Domain Users"), json!("all subcontractors"), json!(["former contractors"])]
+    {
+        shared.passes(&call("ada", roles));
+    }
+    shared.rejects(&call("bob", json!("former staff")), 403);
+    shared.scene.audit();
+}
+
+#[test]
 fn a_removed_provider_ends_its_tokens_and_streams() {
     let shared = Shared::new(STAFF, &[]);
     let ada = token("ada", &["staff"]);
