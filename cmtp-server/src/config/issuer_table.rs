@@ -20,6 +20,7 @@ pub(super) struct IssuerTable {
     pub(super) kind: Option<String>,
     pub(super) iss: String,
     pub(super) audience: Option<String>,
+    pub(super) audience_claim: Option<String>,
     pub(super) algorithms: Option<Vec<String>>,
     pub(super) jwks: Option<String>,
     pub(super) url: Option<String>,
@@ -62,6 +63,7 @@ impl IssuerTable {
                 name: settings.name.clone(),
                 iss: settings.iss.clone(),
                 audience: Some(settings.audience.clone()),
+                audience_claim: settings.audience_claim.clone(),
                 algorithms: Some(settings.algorithms.iter().map(ToString::to_string).collect()),
                 jwks: Some(settings.jwks.to_string()),
                 groups: settings.groups.clone().map(Groups::Claim),
@@ -124,6 +126,7 @@ impl IssuerTable {
     fn check_keys(&self, is_irma: bool) -> Result<(), IssuerSettingsError> {
         let of_oidc = [
             ("audience", self.audience.is_some()),
+            ("audience-claim", self.audience_claim.is_some()),
             ("algorithms", self.algorithms.is_some()),
             ("jwks", self.jwks.is_some()),
             ("bind", self.bind.is_some()),
@@ -261,7 +264,11 @@ impl IssuerTable {
             Some(Groups::Claim(claim)) => Some(claim),
             Some(Groups::Irma(_)) => return Err(IssuerSettingsError::Claim),
         };
-        self.attributes.values().chain(&groups).try_for_each(|claim| check_claim(claim))?;
+        self.attributes
+            .values()
+            .chain(&groups)
+            .chain(&self.audience_claim)
+            .try_for_each(|claim| check_claim(claim))?;
         let max_age = self.max_age.unwrap_or(limits::OUTSIDE_AGE);
         if !(1..=AGE_MAX).contains(&max_age) {
             return Err(IssuerSettingsError::MaxAge { max_age });
@@ -273,6 +280,7 @@ impl IssuerTable {
             name: self.name,
             iss: self.iss,
             audience,
+            audience_claim: self.audience_claim,
             groups,
             attributes: self.attributes,
             max_age,

@@ -20,6 +20,8 @@ pub struct IssuerSettings {
     pub iss: String,
     /// The value that the `aud` claim must equal or contain.
     pub audience: String,
+    /// The claim that has the audience in a token without `aud`.
+    pub audience_claim: Option<String>,
     /// The accepted signature algorithms. Never empty.
     pub algorithms: Vec<IssuerAlgorithm>,
     /// The location of its key set.

@@ -174,7 +174,7 @@ impl Issuers {
                 purpose.check_groups(&token.claims)?;
                 return Ok((token, subject));
             }
-            let audience = audiences.expected(&token.claims, &settings.audience)?.to_owned();
+            let audience = audiences.expected(&token.claims, &settings)?.to_owned();
             let settings = IssuerSettings { audience, ..settings.clone() };
             let subject = claims::check(&token, &settings, None, now)?;
             purpose.check_door(&token.claims, issuer.device.is_some())?;
@@ -212,9 +212,10 @@ impl Audiences {
     fn expected<'a>(
         &'a self,
         token: &Map<String, Value>,
-        of_issuer: &'a str,
+        settings: &'a IssuerSettings,
     ) -> Result<&'a str, IssuerRefusal> {
-        let named = self.own.iter().find(|it| claims::check_audience(token, it).is_ok());
+        let of_issuer = settings.audience.as_str();
+        let named = self.own.iter().find(|it| claims::check_audience(token, settings, it).is_ok());
         if let Some(own) = named.or(self.own.first()) {
             return Ok(own.as_str());
         }

@@ -45,7 +45,7 @@ pub(super) fn check(
     now: u64,
 ) -> Result<Subject, IssuerRefusal> {
     let claims = &token.claims;
-    check_audience(claims, &settings.audience)?;
+    check_audience(claims, settings, &settings.audience)?;
     check_times(claims, settings.max_age, now)?;
     if let (Binding::Nonce, Some(persona)) = (settings.bind, persona) {
         // [ISS-12] The claim `nonce` MUST be base64url of H(tag ‖ persona's key 32).
@@ -70,10 +70,13 @@ pub(super) fn display_claim(claim: Option<&Value>) -> String {
 
 pub(super) fn check_audience(
     claims: &Map<String, Value>,
+    settings: &IssuerSettings,
     audience: &str,
 ) -> Result<(), IssuerRefusal> {
+    let name =
+        settings.audience_claim.as_deref().filter(|_| !claims.contains_key("aud")).unwrap_or("aud");
     // [ISS-10] `aud` MUST be the audience, or a list of strings that contains it.
-    let is_ours = match claims.get("aud") {
+    let is_ours = match claims.get(name) {
         Some(Value::String(one)) => one == audience,
         Some(Value::Array(all)) => {
             all.iter().all(Value::is_string) && all.iter().any(|one| one.as_str() == Some(audience))
@@ -83,8 +86,8 @@ pub(super) fn check_audience(
     if is_ours {
         return Ok(());
     }
-    let aud = display_claim(claims.get("aud"));
-    Err(IssuerError::Audience.with_detail(format_args!("aud is {aud}, not {audience:?}")))
+    let aud = display_claim(claims.get(name));
+    Err(IssuerError::Audience.with_detail(format_args!("{name} is {aud}, not {audience:?}")))
 }
 
 pub(super) fn check_times(
@@ -221,6 +224,9 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
         }
         // Many issuers send a single group as a string.
         Some(Value::String(one)) => Some(vec![one.as_str()]),
+        Some(Value::Object(roles)) if roles.values().all(lists_organizations) => {
+            Some(roles.keys().map(String::as_str).collect())
+        }
         Some(claim) => claim.as_array().and_then(|all| all.iter().map(Value::as_str).collect()),
     };
     let texts = texts.filter(|texts: &Vec<&str>| texts.iter().all(|text| is_plain(text)));
@@ -228,6 +234,12 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
         IssuerError::Groups
             .with_detail(format_args!("{path} is {}", display_claim(find(claims, path))))
     })
+}
+
+/// [ISS-13] Returns whether a value has the form of a role's value at Zitadel. In another object, such as
+/// `{"admin": false}`, a name need not be a role of the user.
+fn lists_organizations(value: &Value) -> bool {
+    value.as_object().is_some_and(|all| !all.is_empty() && all.values().all(Value::is_string))
 }
 
 /// [ISS-13] Returns whether a string looks like a list, whose groups would evade `forbid` policies.

@@ -353,16 +353,15 @@ pub enum KeyTrouble {
 fn public_key(key: &AlgorithmParameters) -> Result<(Family, DecodingKey), KeyTrouble> {
     match key {
         AlgorithmParameters::RSA(rsa) => {
-            let (n, e) = (number(&rsa.n)?, number(&rsa.e)?);
-            let n: Vec<u8> = n.into_iter().skip_while(|byte| *byte == 0).collect();
+            let n = integer(&rsa.n)?;
+            let e = integer(&rsa.e)?;
             let bits = bits(&n);
             // [ISS-7] Reject an RSA key of less than 2,048 or more than 8,192 bits.
             if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
                 return Err(KeyTrouble::RsaSize { bits });
             }
             // [ISS-7] Reject an exponent that is 1 or even.
-            let is_one = e.iter().rev().skip(1).all(|byte| *byte == 0) && e.last() == Some(&1);
-            if is_one || e.last().is_none_or(|last| last % 2 == 0) {
+            if e == [1] || e.last().is_none_or(|last| last % 2 == 0) {
                 return Err(KeyTrouble::Exponent);
             }
             Ok((Family::Rsa, DecodingKey::from_rsa_raw_components(&n, &e)))
@@ -374,17 +373,15 @@ fn public_key(key: &AlgorithmParameters) -> Result<(Family, DecodingKey), KeyTro
                     EllipticCurve::P384 => (Family::P384, 48, &signature::ECDSA_P384_SHA384_FIXED),
                     _ => return Err(KeyTrouble::Kind),
                 };
-            let (x, y) = (number(&ec.x)?, number(&ec.y)?);
-            if x.len() != size || y.len() != size {
-                return Err(KeyTrouble::Number);
-            }
+            let x = coordinate(&ec.x, size)?;
+            let y = coordinate(&ec.y, size)?;
             let point = [&[UNCOMPRESSED][..], &x, &y].concat();
             // [ISS-7] Reject a point that is not on its curve.
             ParsedPublicKey::new(algorithm, &point).map_err(|_rejected| KeyTrouble::Point)?;
             Ok((family, DecodingKey::from_ec_der(&point)))
         }
         AlgorithmParameters::OctetKeyPair(pair) if pair.curve == EllipticCurve::Ed25519 => {
-            let key = number(&pair.x)?.try_into().map_err(|_length| KeyTrouble::Number)?;
+            let key = decode(&pair.x)?.try_into().map_err(|_length| KeyTrouble::Number)?;
             // [ISS-7] Reject an Ed25519 key that fails the checks of chapter 5.
             PublicKey(key).check().map_err(KeyTrouble::Ed25519)?;
             Ok((Family::Ed25519, DecodingKey::from_ed_der(&key)))
@@ -393,7 +390,21 @@ fn public_key(key: &AlgorithmParameters) -> Result<(Family, DecodingKey), KeyTro
     }
 }
 
-fn number(text: &str) -> Result<Vec<u8>, KeyTrouble> {
+/// Decodes a coordinate to `size` bytes. Some libraries omit its leading zeros.
+fn coordinate(text: &str, size: usize) -> Result<Vec<u8>, KeyTrouble> {
+    let digits = integer(text)?;
+    let zeros = size.checked_sub(digits.len()).ok_or(KeyTrouble::Number)?;
+    Ok([vec![0; zeros], digits].concat())
+}
+
+/// Decodes a big-endian integer, without its leading zero bytes.
+fn integer(text: &str) -> Result<Vec<u8>, KeyTrouble> {
+    Ok(decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+/// [ISS-7] Decodes Base64 in either alphabet, with or without padding.
+fn decode(text: &str) -> Result<Vec<u8>, KeyTrouble> {
+    let text = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
     BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_malformed| KeyTrouble::Number)
 }
 

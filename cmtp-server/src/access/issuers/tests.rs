@@ -79,8 +79,8 @@ fn keys() -> Value {
         with(es.clone(), json!({ "kid": "for-rsa", "alg": "RS256" })),
         with(es.clone(), json!({ "kid": "p521", "crv": "P-521" })),
         with(es.clone(), json!({ "kid": "off", "x": b64([1; 32]) })),
-        with(es.clone(), json!({ "kid": "short", "x": b64([1; 31]) })),
-        with(es.clone(), json!({ "kid": "padded", "x": format!("{}=", b64([1; 32])) })),
+        with(es.clone(), json!({ "kid": "long", "x": b64([1; 33]) })),
+        with(es.clone(), json!({ "kid": "garbled", "x": "a b" })),
         with(ed.clone(), json!({ "kid": "small", "x": b64([0; 32]) })),
         json!({ "kid": "weak", "kty": "RSA", "n": b64([0xc5; 128]), "e": "AQAB" }),
         json!({ "kid": "almost", "kty": "RSA", "n": b64([&[0x7f; 1][..], &[0xc5; 255]].concat()), "e": "AQAB" }),
@@ -517,8 +517,8 @@ fn ignores_unusable_keys_with_a_reason() {
         ("for-rsa", KeyTrouble::Algorithm),
         ("p521", KeyTrouble::Kind),
         ("off", KeyTrouble::Point),
-        ("short", KeyTrouble::Number),
-        ("padded", KeyTrouble::Number),
+        ("long", KeyTrouble::Number),
+        ("garbled", KeyTrouble::Number),
         ("small", KeyTrouble::Ed25519(cmtp_codec::SignatureError::SmallOrder)),
         ("weak", KeyTrouble::RsaSize { bits: 1_024 }),
         ("almost", KeyTrouble::RsaSize { bits: 2_047 }),
@@ -532,6 +532,25 @@ fn ignores_unusable_keys_with_a_reason() {
     }
     assert_eq!(set.listed().last().unwrap().trouble, Some(KeyTrouble::Malformed));
     assert_eq!(set.len(), 9);
+}
+
+#[test]
+fn accepts_other_spellings_of_a_key() {
+    // [ISS-7] The point of P-256 whose x is 0.
+    let y = data_encoding::HEXLOWER
+        .decode(b"66485c780e2f83d72433bd5d84a06bb6541c2af31dae871728bf856a174f93f4")
+        .unwrap();
+    for zeros in [1, 31, 32, 33] {
+        let key = json!({ "kty": "EC", "crv": "P-256", "x": b64(vec![0; zeros]), "y": b64(&y) });
+        assert_eq!(KeySet::parse(key.to_string().as_bytes()).unwrap().len(), 1, "{zeros}");
+    }
+    let mut key = jwk_of(&rsa(), "rsa");
+    for name in ["n", "e"] {
+        let number = BASE64URL_NOPAD.decode(key[name].as_str().unwrap().as_bytes()).unwrap();
+        key[name] = data_encoding::BASE64.encode(&[vec![0], number].concat()).into();
+    }
+    let (_dir, issuers) = open(&key);
+    assert!(verify(&issuers, &Forge::new(rsa()).header("alg", "RS256").token()).is_ok());
 }
 
 #[test]

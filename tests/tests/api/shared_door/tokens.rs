@@ -116,6 +116,31 @@ fn a_removed_provider_ends_its_tokens_and_streams() {
 }
 
 #[test]
+fn the_forms_of_cognito_and_zitadel_are_accepted() {
+    // [ISS-7] [ISS-10] [ISS-13]
+    let shared = Shared::new(STAFF, &[]);
+    let mut keys: Value = serde_json::from_str(&keys_of(1)).unwrap();
+    keys["keys"][0]["x"] = format!("{}=", keys["keys"][0]["x"].as_str().unwrap()).into();
+    fs::write(shared.state.file("corp.jwks"), keys.to_string()).unwrap();
+    let with_role =
+        |value: Value| call_with(json!({ "realm_access": { "roles": { "staff": value } } }));
+    shared.passes(&with_role(json!({ "17": "example.com" })));
+    for value in [json!(false), json!({}), json!({ "roles": ["a"] })] {
+        shared.rejects(&with_role(value), 401);
+    }
+    let without_aud = |client: &str| {
+        let mut all = claims("ada", &["staff"]);
+        all.as_object_mut().unwrap().remove("aud");
+        all["client_id"] = client.into();
+        with(&sign(1, &all), "GET /")
+    };
+    shared.rejects(&without_aud("cmtp-node-1"), 401);
+    configure(&shared, "audience-claim = \"client_id\"", &without_aud("cmtp-node-1"), 200);
+    shared.rejects(&without_aud("other"), 401);
+    shared.rejects(&call_with(json!({ "aud": "other", "client_id": "cmtp-node-1" })), 401);
+}
+
+#[test]
 fn a_user_cannot_pass_as_anonymous_with_their_token() {
     // [DOR-18]
     let shared = Shared::new(
