@@ -47,6 +47,12 @@ pub(super) fn check(
     let claims = &token.claims;
     check_audience(claims, settings, &settings.audience)?;
     check_times(claims, settings.max_age, now)?;
+    // [ISS-31] A node MUST reject a token that has the claim `cnf`.
+    if claims.contains_key("cnf") {
+        return Err(IssuerError::Purpose.with_detail(
+            "cnf binds the token to a key, which this server cannot check; request a bearer token",
+        ));
+    }
     if let (Binding::Nonce, Some(persona)) = (settings.bind, persona) {
         // [ISS-12] The claim `nonce` MUST be base64url of H(tag ‖ persona's key 32).
         let wanted = outside_nonce(persona);

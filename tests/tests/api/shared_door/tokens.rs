@@ -165,6 +165,16 @@ fn a_user_cannot_pass_as_anonymous_with_their_token() {
 }
 
 #[test]
+fn a_token_that_is_bound_to_a_key_is_no_bearer_token() {
+    // [ISS-31]
+    let shared = Shared::new(STAFF, &[]);
+    for method in ["jkt", "x5t#S256"] {
+        let bound = call_with(json!({ "cnf": { method: "thumbprint" } }));
+        assert!(shared.rejects(&bound, 401).contains("cnf binds the token"));
+    }
+}
+
+#[test]
 fn a_removed_user_is_rejected_until_added_again() {
     // [TEM-9]
     let shared = Shared::new(&format!("{STAFF}{OPERATOR}"), &[]);
