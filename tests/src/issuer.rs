@@ -41,8 +41,13 @@ pub fn token_of(seed: u8, persona: &str, claim: &str, value: Value) -> String {
 
 /// Returns a token with these claims, signed by the key for this seed.
 pub fn sign(seed: u8, claims: &Value) -> String {
+    sign_as("EdDSA", seed, claims)
+}
+
+/// Like [`sign`], with this name for the algorithm.
+pub fn sign_as(algorithm: &str, seed: u8, claims: &Value) -> String {
     let part = |part: &Value| BASE64URL_NOPAD.encode(part.to_string().as_bytes());
-    let signed = format!("{}.{}", part(&json!({ "alg": "EdDSA", "kid": "k1" })), part(claims));
+    let signed = format!("{}.{}", part(&json!({ "alg": algorithm, "kid": "k1" })), part(claims));
     let signature = key(seed).sign(signed.as_bytes());
     format!("{signed}.{}", BASE64URL_NOPAD.encode(signature.as_ref()))
 }

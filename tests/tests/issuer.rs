@@ -236,6 +236,29 @@ fn a_providers_sessions_end_with_its_table_and_do_not_return_with_it() {
 }
 
 #[test]
+fn ed25519_is_another_name_of_eddsa() {
+    // [ISS-5]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    let claims = json!({ "iss": "https://login.example", "aud": "cmtp-node-1", "sub": "ada", "iat": now, "exp": now + 600 });
+    for (of_table, of_key, of_token, code) in [
+        ("EdDSA", "EdDSA", "Ed25519", 0),
+        ("EdDSA", "Ed25519", "EdDSA", 0),
+        ("Ed25519", "EdDSA", "EdDSA", 0),
+        ("ES256", "Ed25519", "Ed25519", 1),
+    ] {
+        let mut keys: Value = serde_json::from_str(&keys()).unwrap();
+        keys["keys"][0]["alg"] = of_key.into();
+        fs::write(&jwks, keys.to_string()).unwrap();
+        let table = issuer(jwks.to_str().unwrap()).replace("EdDSA", of_table);
+        fs::write(folder.path().join("cmtpd.toml"), table).unwrap();
+        let token = cmtp_tests::issuer::sign_as(of_token, 1, &claims);
+        check(folder.path(), &token, &["--token", "-"]).exited(code);
+    }
+}
+
+#[test]
 fn the_first_login_with_a_new_issuer_key_succeeds() {
     // [ISS-16]
     let server = KeyServer::new(keys_of(1));

@@ -99,6 +99,10 @@ impl FromStr for IssuerAlgorithm {
     type Err = IssuerSettingsError;
 
     fn from_str(text: &str) -> Result<Self, IssuerSettingsError> {
+        // [ISS-5] `Ed25519` is another name of `EdDSA`.
+        if text == "Ed25519" {
+            return Ok(Self(Algorithm::EdDSA));
+        }
         // [ISS-5] `none` and shared-secret algorithms MUST NOT be accepted.
         let known = ALGORITHMS.into_iter().find(|known| Self(*known).to_string() == text);
         known.map(Self).ok_or_else(|| IssuerSettingsError::Algorithm { algorithm: text.to_owned() })

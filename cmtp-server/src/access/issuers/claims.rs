@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
 use super::keys::KeySet;
-use crate::config::{Binding, IssuerSettings};
+use crate::config::{Binding, IssuerAlgorithm, IssuerSettings};
 
 /// Verifies a token from this issuer at `now`, in seconds since 1970. The nonce is checked only if
 /// `persona` is given.
@@ -32,7 +32,11 @@ pub(super) fn verify_signature(
     keys: &KeySet,
 ) -> Result<(), IssuerRefusal> {
     // [ISS-5] `alg` MUST be one of the issuer's algorithms.
-    let allowed = settings.algorithms.iter().find(|it| it.to_string() == token.algorithm);
+    let allowed = token
+        .algorithm
+        .parse::<IssuerAlgorithm>()
+        .ok()
+        .filter(|it| settings.algorithms.contains(it));
     let algorithm = allowed.ok_or_else(|| IssuerError::Algorithm.with_detail(&token.algorithm))?;
     keys.verify(token, algorithm.jws())
 }

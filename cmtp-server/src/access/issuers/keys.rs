@@ -175,10 +175,14 @@ impl KeySet {
 }
 
 impl VerificationKey {
-    fn read(key: Value) -> Result<Self, KeyTrouble> {
+    fn read(mut key: Value) -> Result<Self, KeyTrouble> {
         // [ISS-7] A node MUST NOT use a key that includes its secret part.
         if ["d", "k"].iter().any(|secret| key.get(secret).is_some()) {
             return Err(KeyTrouble::Secret);
+        }
+        // [ISS-5] The library knows only the older name of this algorithm.
+        if let Some(name) = key.get_mut("alg").filter(|it| **it == "Ed25519") {
+            *name = "EdDSA".into();
         }
         let key: Jwk = serde_json::from_value(key).map_err(|_json| KeyTrouble::Malformed)?;
         // [ISS-7] Nor a key whose `use` is not `sig`, or whose `key_ops` lacks `verify`.
