@@ -108,7 +108,7 @@ struct HttpRequest<'a> {
     kind: CallKind,
     is_of_door: bool,
     is_of_listener: bool,
-    /// The identity that selects the upstream of a sticky route.
+    /// The identity that selects the upstream of a sticky route or an MCP route.
     affinity: Option<Vec<u8>>,
     /// [HTP-24] The only caller that may use the connection after this request's body, if it is known.
     owner: Option<u64>,
@@ -302,14 +302,13 @@ impl HttpService {
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;
         }
+        let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
+        let knows_caller = request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
         let mut mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
                 if self.api().and_then(|it| it.resumes_mcp) != Some(true) {
                     mcp::remove_last_event(&mut headers);
                 }
-                let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
-                let knows_caller =
-                    request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
                 if !knows_caller && request.user_decision.is_some_and(ListenerPolicy::decided_alone)
                 {
                     mcp::check_ends_session(&line.method, &headers)?;
@@ -344,8 +343,12 @@ impl HttpService {
             (None, _) => origin.actor.0.to_vec(),
         });
         let affinity = affinity.or_else(|| {
-            let of_session = mcp.as_mut()?.affinity(|| connections.next_affinity())?;
-            Some(vec![of_session])
+            if let Some(of_session) = mcp.as_mut()?.affinity(|| connections.next_affinity()) {
+                return Some(vec![of_session]);
+            }
+            // [MCP-19] A name that all users share would put the route's whole load on one upstream.
+            let is_shared = knows_caller || user == Some(DoorUser::ANONYMOUS);
+            (!is_shared || mcp::mentions_task(data)).then(|| caller.to_vec())
         });
         // [ISS-26] The account with which the caller logged in, unless a door names a user.
         if let Some(user) =

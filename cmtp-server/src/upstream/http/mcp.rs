@@ -102,8 +102,7 @@ impl McpCheck {
         let session = owner.check(headers)?;
         self.binds_tasks = tasks.is_some();
         let resumes = headers.keys().any(is_last_event);
-        // [MCP-14] A client asks for a task, or declares that it takes one, in the request.
-        let expects_task = self.binds_tasks && (resumes || memmem::find(body, b"task").is_some());
+        let expects_task = self.binds_tasks && (resumes || mentions_task(body));
         if expects_task {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
@@ -195,6 +194,12 @@ impl InSession {
         }
         reply
     }
+}
+
+/// [MCP-14] Returns whether a request may be about a task. A client asks for one, or declares that it takes one, in
+/// the request.
+pub(super) fn mentions_task(body: &[u8]) -> bool {
+    memmem::find(body, b"task").is_some()
 }
 
 /// [MCP-11] Rejects a session outside the endpoint, because some servers respond to every path alike.

@@ -1,8 +1,9 @@
 //! Sessions, and the IDs of their requests.
 
+use cmtp_tests::OutputExt;
 use cmtp_tests::witness::until;
 
-use super::{Tools, Way, config, message, post, tool_call};
+use super::{Public, SEARCH, Tools, Way, config, message, post, tool_call};
 use crate::api::client::Call;
 use crate::api::upstream::{HOLD, Upstream};
 
@@ -98,11 +99,30 @@ fn a_session_stays_with_its_upstream() {
     }
     let moved = format!("s1.ff{}", &sessions[0].0[5..]);
     tools.listener().stopped(Call::new("GET /mcp").header(SESSION, &moved), 404);
-    // Requests without a session still take turns.
-    for _ in 0..4 {
-        tools.listener().send(post(&message("ping")));
+}
+
+#[test]
+fn a_caller_without_a_session_stays_with_the_upstream_that_has_its_tasks() {
+    // [MCP-19]
+    let second = Upstream::start();
+    let urls = format!("[\"UPSTREAM\", \"{}\"]", second.url());
+    let config = config("").replace("\"UPSTREAM\"", &urls) + "anonymous = true\n";
+    let tools = Tools::with_config(&config);
+    let Public { scene, door, .. } = &tools.public;
+    scene.node.cmtpd(&["policy", "allow", SEARCH, "--user", "anonymous", "--write"]).succeeded();
+    let anonymous = tools.through(door);
+    for (way, query, expected) in [
+        (&tools.listener(), "tea", [0, 4]),
+        (&anonymous, "task", [0, 4]),
+        (&anonymous, "tea", [2, 2]),
+    ] {
+        for _ in 0..4 {
+            assert_eq!(way.send(post(&tool_call("search", query))).status(), 200);
+        }
+        let mut arrivals = [&scene.upstream, &second].map(|it| it.take().len());
+        arrivals.sort_unstable();
+        assert_eq!(arrivals, expected, "{query}");
     }
-    assert_eq!(arrivals(&tools), [2, 2]);
 }
 
 #[test]
