@@ -220,7 +220,14 @@ fn a_providers_sessions_end_with_its_table_and_do_not_return_with_it() {
     let is_served =
         |home: &Home| home.cmtp(["call", &node.url("0xS:echo"), "--data", "a"]).status.success();
     let shorter = format!("{table}grant-seconds = 3600\n");
-    for (changed, restarts) in [("", false), ("", true), (shorter.as_str(), false)] {
+    let other = table.replace("login.example", "other.example");
+    for (changed, restarts) in [
+        ("", false),
+        ("", true),
+        (shorter.as_str(), false),
+        (other.as_str(), false),
+        (other.as_str(), true),
+    ] {
         let apply = |config: &str| {
             fs::write(node.data().join("cmtpd.toml"), config).unwrap();
             if restarts { node.relaunch() } else { node.reload() }

@@ -15,9 +15,9 @@ mod source;
 
 use std::sync::Arc;
 
-use cmtp_codec::PublicKey;
 use cmtp_codec::session::{Ask, DeviceFlow, LoginText};
 use cmtp_codec::token::OutsideToken;
+use cmtp_codec::{Digest, PublicKey};
 use cmtp_policy::Subject;
 use cmtp_spec::{binding, limits};
 
@@ -57,6 +57,8 @@ pub(crate) struct Attested {
     providers: Vec<String>,
     /// The user at each OpenID Connect provider.
     users: Vec<String>,
+    /// The fingerprint of each OpenID Connect provider.
+    fingerprints: Vec<String>,
 }
 
 impl Issuers {
@@ -176,6 +178,10 @@ impl Issuers {
         if !attested.users.is_empty() {
             attributes.insert(binding::LOGIN_USER.to_owned(), attested.users.join(" "));
         }
+        attributes.remove(binding::LOGIN_ISSUER);
+        if !attested.fingerprints.is_empty() {
+            attributes.insert(binding::LOGIN_ISSUER.to_owned(), attested.fingerprints.join(" "));
+        }
         attested.subject.check().map_err(|error| {
             tracing::warn!(%error, "rejected a login whose user does not fit in the grant; map fewer attributes, or a shorter claim under user");
             IssuerError::Excess
@@ -197,6 +203,9 @@ impl Issuers {
         };
         subject.groups.iter().all(|group| has_provider(group))
             && subject.attributes.iter().all(|(name, value)| {
+                if name == binding::LOGIN_ISSUER {
+                    return value.split(' ').all(|own| oidc().any(|it| it.fingerprint() == own));
+                }
                 if name == binding::LOGIN_USER || PROVIDER_LISTS.contains(&name.as_str()) {
                     return value.split(' ').all(has_provider);
                 }
@@ -293,7 +302,20 @@ impl Issuer {
         let user = self.purpose().user(&token.claims).map(|user| user.id);
         let providers = vec![self.settings.name.clone()];
         let grant_seconds = Some(self.options.grant_seconds_or_default());
-        Ok(Attested { subject, grant_seconds, providers, users: Vec::from_iter(user) })
+        Ok(Attested {
+            subject,
+            grant_seconds,
+            providers,
+            users: Vec::from_iter(user),
+            fingerprints: vec![self.fingerprint()],
+        })
+    }
+
+    /// [ISS-27] Returns the text that tells this provider from an earlier one with the same name. `iss` itself
+    /// may be too long for an attribute.
+    fn fingerprint(&self) -> String {
+        let [a, b, c, d, ..] = Digest::of(self.settings.iss.as_bytes()).0;
+        format!("{}/{:08x}", self.settings.name, u32::from_be_bytes([a, b, c, d]))
     }
 
     const fn purpose(&self) -> Purpose<'_> {
@@ -334,6 +356,7 @@ impl Attested {
         self.grant_seconds = self.grant_seconds.into_iter().chain(other.grant_seconds).min();
         self.providers.extend(other.providers);
         self.users.extend(other.users);
+        self.fingerprints.extend(other.fingerprints);
         self.subject.groups.extend(other.subject.groups);
         for (attribute, value) in other.subject.attributes {
             if PROVIDER_LISTS.contains(&attribute.as_str())

@@ -53,6 +53,7 @@ pub(in crate::access::issuers) fn verify<'a>(
                 let providers = vec![irma.settings.name.clone()];
                 attested.get_or_insert_default().merge(Attested {
                     users: Vec::new(),
+                    fingerprints: Vec::new(),
                     subject,
                     grant_seconds,
                     providers,
