@@ -63,8 +63,7 @@ async fn each_provider_is_swapped_and_restored_under_load() {
     stdout_of(auditor.command().args(audit).arg(node.data()));
 }
 
-/// The load's access depends on a group from `corp`, so it also shows that a session outlives its
-/// identity provider.
+/// The load's session has no identity provider, so it outlives each of them.
 async fn swap_identity(scene: &mut Scene) {
     let partner_keys = KeyServer::new(keys_of(PARTNER.seed));
     let corp = std::mem::replace(&mut scene.config.identity, PARTNER.table(&partner_keys));
@@ -178,8 +177,9 @@ impl Scene {
         // The compiler runs at a low priority, so it can miss its deadline on a busy machine.
         let wrapper = [&CONTRACT_PRIORITY[..], &["env", "CMTPD_INTERPRET=true"]].concat();
         let node = Node::start_wrapped(&config.to_toml(), &wrapper);
-        let policy = "permit (principal in Group::\"corp/admins\", action, resource);";
-        fs::write(node.data().join("policies/admins.cedar"), policy).unwrap();
+        let policy =
+            "permit (principal, action, resource) when { context.granted == \"session\" };";
+        fs::write(node.data().join("policies/sessions.cedar"), policy).unwrap();
 
         let scope = "--read 0xS:** --write 0xS:** --write 0xR:** --write 0xA:code:**";
         let operator = Caller::allowed(&node, &Vec::from_iter(scope.split(' '))).connect().await;
@@ -193,7 +193,7 @@ impl Scene {
         let settings = json!({ "code": code[0].to_string(), "version": "1.0.0" });
         call(&operator, "0xAW:code:instantiate:counter", settings.to_string()).await;
 
-        let connection = CORP.log_in(&node).await.unwrap();
+        let connection = log_in(&node, None).await.unwrap();
         until("the policy is in effect", async || {
             connection.call(request(STATE[0], "")).await.unwrap().is_success()
         })
@@ -241,7 +241,7 @@ impl Scene {
 
     async fn await_login(&self, provider: &IdentityProvider, expected: Result<(), Status>) {
         until(&format!("a login at {} gives {expected:?}", provider.name), async || {
-            provider.log_in(&self.node).await.map(drop) == expected
+            log_in(&self.node, Some(provider)).await.map(drop) == expected
         })
         .await;
     }
@@ -277,24 +277,28 @@ impl IdentityProvider {
     fn table(&self, keys: &KeyServer) -> String {
         issuer(&keys.url).replace(CORP.name, self.name).replace(CORP.iss, self.iss)
     }
+}
 
-    /// Opens a session for a new persona, with a token from this provider.
-    async fn log_in(&self, node: &Node) -> Result<Connection, Status> {
-        let identity = Arc::new(Identity::ephemeral().unwrap());
-        let token = token_of(self.seed, &identity.did().to_string(), "iss", json!(self.iss));
-        let client = Client::new(ClientConfig::new(identity)).unwrap();
-        let (address, did) = (node.address.parse().unwrap(), node.did.parse().unwrap());
-        let connection = client.connect(address, "localhost", Trust::Pinned(did)).await.unwrap();
-        let status = |error: LoginError| match error {
-            LoginError::Refused { status, .. } => status,
-            error => panic!("{error}"),
-        };
-        let login = Login { outside: vec![token], ..Login::default() };
-        let offered = connection.begin_login(&login).await.map_err(status)?;
-        assert_eq!(offered.offer().groups, [format!("{}/admins", self.name)]);
-        connection.show(&offered.consent().await.map_err(status)?.token);
-        Ok(connection)
-    }
+/// Opens a session for a new persona, with a token from `provider` if there is one.
+async fn log_in(node: &Node, provider: Option<&IdentityProvider>) -> Result<Connection, Status> {
+    let identity = Arc::new(Identity::ephemeral().unwrap());
+    let token =
+        provider.map(|it| token_of(it.seed, &identity.did().to_string(), "iss", json!(it.iss)));
+    let client = Client::new(ClientConfig::new(identity)).unwrap();
+    let (address, did) = (node.address.parse().unwrap(), node.did.parse().unwrap());
+    let connection = client.connect(address, "localhost", Trust::Pinned(did)).await.unwrap();
+    let status = |error: LoginError| match error {
+        LoginError::Refused { status, .. } => status,
+        error => panic!("{error}"),
+    };
+    let login = Login { outside: Vec::from_iter(token), ..Login::default() };
+    let offered = connection.begin_login(&login).await.map_err(status)?;
+    assert_eq!(
+        offered.offer().groups,
+        Vec::from_iter(provider.map(|it| format!("{}/admins", it.name)))
+    );
+    connection.show(&offered.consent().await.map_err(status)?.token);
+    Ok(connection)
 }
 
 /// Sends a request that must succeed.
