@@ -15,7 +15,7 @@ use crate::node_keys::NodeKeys;
 use crate::storage::index::Index;
 use crate::storage::journal::{
     Journal, JournalConfig, JournalError, JournalMetrics, JournalOpenError, Named, Pending,
-    RecoveredJournal,
+    RecoveredJournal, remove_working_files,
 };
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes::Writes;
@@ -106,14 +106,7 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
         journal.close();
         Ok::<_, EraseError>(())
     })?;
-    let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
-    for file in fs::read_dir(folder).map_err(io)? {
-        let path = file.map_err(io)?.path();
-        if path.is_file() && path.extension().is_none_or(|extension| extension == "unfinished") {
-            fs::remove_file(path).map_err(io)?;
-        }
-    }
-    Ok(())
+    Ok(remove_working_files(folder)?)
 }
 
 /// Returns the node's write-ahead log size in bytes, going by the newest such file.

@@ -91,7 +91,7 @@ use crate::storage::journal::messages::{KeyChange, PendingRecord, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
 pub use crate::storage::journal::open::{JournalOpenError, REPAIR_ADVICE};
 pub(crate) use crate::storage::journal::proposer::{Proposed, take_commit};
-pub(crate) use crate::storage::journal::recovery::RecoveredJournal;
+pub(crate) use crate::storage::journal::recovery::{RecoveredJournal, remove_working_files};
 pub(crate) use crate::storage::journal::replica::{Appender, ReplicaJournal};
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;

@@ -52,4 +52,4 @@ const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Name of the file that a running node locks.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";

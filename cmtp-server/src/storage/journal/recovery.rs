@@ -1,6 +1,7 @@
 //! Crash recovery: removes incomplete files, discards a torn last commit, and locates the
 //! commits.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -10,15 +11,15 @@ use std::sync::Arc;
 use cmtp_base::platform;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{HEADER, Scanned};
-use cmtp_journal::WalFile;
 use cmtp_journal::files::{self, FileKind, RECORDS, WAL};
+use cmtp_journal::{WalFile, catalog};
 
 use crate::node_keys::NodeKeys;
 use crate::storage::files::{allocate, is_full};
 use crate::storage::index::Seals;
 use crate::storage::journal::base;
 use crate::storage::journal::history::History;
-use crate::storage::journal::lock::lock;
+use crate::storage::journal::lock::{LOCK, lock};
 use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::reserve::is_reserve;
 use crate::storage::journal::segment::Segment;
@@ -50,7 +51,7 @@ impl RecoveredJournal {
         keys: &NodeKeys,
     ) -> Result<Self, JournalOpenError> {
         let lock = lock(dir)?;
-        remove_unfinished(dir)?;
+        remove_files(dir, |name| is_unfinished(name) && !is_reserve(name))?;
         let node = &keys.public();
         let store = Arc::new(JournalStore::new(dir, keys));
         let base = base::open(dir, keys)?;
@@ -202,16 +203,24 @@ fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
     Ok(!filled.is_err_and(|error| is_full(&error)))
 }
 
-fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
+/// Removes the files that an open journal has added to `dir`, and that are no part of it.
+pub(crate) fn remove_working_files(dir: &Path) -> Result<(), JournalOpenError> {
+    remove_files(dir, |name| name == LOCK || name == catalog::NAME || is_unfinished(name))
+}
+
+fn remove_files(dir: &Path, is_unwanted: impl Fn(&OsStr) -> bool) -> Result<(), JournalOpenError> {
     let io = |source| JournalOpenError::Io { path: dir.to_owned(), source };
     for entry in fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
-        let extension = path.extension().and_then(|extension| extension.to_str());
-        // Formats 4 to 6 may have an empty directory with this extension.
-        let stays = path.file_name().is_some_and(is_reserve) || path.is_dir();
-        if extension.is_some_and(|extension| extension.ends_with(UNFINISHED)) && !stays {
+        // Formats 4 to 6 may have an empty directory with the name of an unfinished file.
+        if path.file_name().is_some_and(&is_unwanted) && !path.is_dir() {
             fs::remove_file(&path).map_err(io)?;
         }
     }
     Ok(())
+}
+
+fn is_unfinished(name: &OsStr) -> bool {
+    let extension = Path::new(name).extension().and_then(OsStr::to_str);
+    extension.is_some_and(|it| it.ends_with(UNFINISHED))
 }

@@ -8,7 +8,7 @@ use cmtp_codec::journal::{Hidden, Record};
 use cmtp_spec::Opcode;
 use cmtp_tests::{KillPoint, Volume, binary, copy, files, until};
 
-use super::{AGES, Scene, strays};
+use super::{AGES, Scene, base_in, strays};
 
 impl Scene {
     /// Returns the record of the last write to State.
@@ -158,4 +158,20 @@ async fn damage_to_a_needed_commit_stops_pruning_until_a_repair() {
     assert_eq!(scene.says("get ~0x001:color"), "red");
     assert!(files(&scene.journal(), &["records"]).len() < 6);
     scene.is_sound_lately();
+}
+
+#[tokio::test]
+async fn a_backup_just_after_an_erasure_has_the_base() {
+    // [ERA-2] [PRU-1]
+    let mut scene = Scene::new(AGES);
+    scene.says("put ~0x001:color red");
+    scene.add_entries(300);
+    scene.prune_at(8).await;
+    scene.cmtpd("erase --forget --of 0xS:0x001:color --yes");
+    scene.stop();
+    let backup = scene.home.file("backup");
+    scene.cmtpd(&format!("backup {}", backup.display()));
+    assert_eq!(base_in(&backup), scene.base());
+    assert!(!backup.join("journal/lock").exists());
+    assert_eq!(files(&backup.join("journal"), &["unfinished"]), [] as [PathBuf; 0]);
 }
