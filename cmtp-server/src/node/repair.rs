@@ -4,6 +4,7 @@
 //! node's signature. A key must decrypt its record, and no entry of the node's own journal may erase it.
 
 mod copy;
+mod missing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,19 +17,20 @@ use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, Hidden, Record};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_journal::base;
 use cmtp_journal::files::{self, FileKind};
-use cmtp_journal::{Cause, Gap, Item, KeySource, Reader, Remains, Step};
+use cmtp_journal::{Cause, DamagedFile, Gap, Item, KeySource, Reader, Remains, Step};
 use cmtp_spec::EntryType;
 
 use crate::config::{JOURNAL, LOG};
 use crate::node::repair::copy::JournalCopy;
+use crate::node::repair::missing::Placeholders;
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::EntryBytes;
-use crate::storage::journal::base::write_kept;
+use crate::storage::journal::base::{read_own, restore, write_kept};
 use crate::storage::journal::{JournalOpenError, SignatureCheck, Survey, extend, lock};
 use crate::storage::log::{LogDir, LogError, newest_checkpoint};
 
-/// Repairs the journal in the data directory `data`, as far as `copy` allows. Returns a pattern for the names of
-/// each segment that it has rewritten. Must be called outside a runtime.
+/// Repairs the journal in the data directory `data`, as far as `copy` allows. Returns the name of each file
+/// that it has rewritten, or a pattern for those of a segment. Must be called outside a runtime.
 ///
 /// `copy` is a backup, the data directory of another member, or the URL of an archive. Without it, only the
 /// node's log is used, which has the entries but not their records.
@@ -47,6 +49,11 @@ pub fn repair_journal(
     };
     let checkpoint = newest_checkpoint(&data.join(LOG), keys)?;
     let (log, logged) = checkpoint.map_or((0, 0), |(number, it)| (number, it.size));
+    let mut names = Vec::new();
+    if read_own(&dir, keys).is_ok_and(|it| it.is_damaged) {
+        restore(&dir)?;
+        names.push(base::NAME.to_owned());
+    }
     let mut repair = Repair {
         base: base::read(&dir).map_err(JournalOpenError::from)?.base,
         dir,
@@ -57,10 +64,13 @@ pub fn repair_journal(
         copy: copy.map(|it| JournalCopy::open(it, keys.public())).transpose()?,
     };
     let mut rewritten = BTreeSet::new();
+    let mut placeholders = Placeholders::default();
     // No message gets a key back while an erasure may be hidden, so those need a second round.
     for _ in 0..2 {
-        let mut survey = Survey::read(&repair.dir, repair.node, Some(&mut repair.signatures))?;
-        survey.has_lost_notes |= survey.entries < logged;
+        let mut survey = repair.survey()?;
+        if placeholders.add(&repair, &survey).map_err(repair.io())? {
+            survey = repair.survey()?;
+        }
         let files = repair.all(&survey)?;
         let is_done = files.is_empty() || !survey.has_lost_notes;
         rewritten.extend(files);
@@ -68,7 +78,8 @@ pub fn repair_journal(
             break;
         }
     }
-    Ok(rewritten.into_iter().map(|first| files::name(first, "*")).collect())
+    names.extend(rewritten.into_iter().map(|first| files::name(first, "*")));
+    Ok(names)
 }
 
 /// A repair in progress.
@@ -92,6 +103,12 @@ struct JournalFile {
 }
 
 impl Repair {
+    fn survey(&mut self) -> Result<Survey, JournalOpenError> {
+        let mut survey = Survey::read(&self.dir, self.node, Some(&mut self.signatures))?;
+        survey.has_lost_notes |= survey.entries < self.logged;
+        Ok(survey)
+    }
+
     /// Returns the first entry of each file that it has rewritten.
     fn all(&mut self, survey: &Survey) -> Result<Vec<u64>, RepairError> {
         let files = files::list(&self.dir).map_err(self.io())?.split_off(&self.base.index);
@@ -169,11 +186,16 @@ impl Repair {
             has_changed = true;
         }
         let rest = reader.next_index()..file.entries.end;
-        if file.kind == FileKind::Wal && !rest.is_empty() {
-            let logged = self.log.entries(self.logged, rest.clone());
-            let Some(found) = logged.and_then(|it| self.take(rest, &it, &copies)) else {
-                return Ok(None);
+        if file.kept.is_none() && !rest.is_empty() {
+            let found = if file.kind == FileKind::Wal {
+                let logged = self.log.entries(self.logged, rest.clone());
+                logged.and_then(|it| self.take(rest, &it, &copies))
+            } else {
+                let first = file.entries.start;
+                let damage = DamagedFile { first, entries: rest, cause: Cause::FewRecords };
+                self.fill(Gap::new(damage, Remains::Nothing(0)), file, &copies)
             };
+            let Some(found) = found else { return Ok(None) };
             commits.extend(found);
             has_changed = true;
         }

@@ -450,6 +450,30 @@ fn a_missing_file_costs_only_the_calls_of_its_segment() {
 }
 
 #[test]
+fn a_repair_replaces_missing_files_and_whole_segments() {
+    // [JRN-25]
+    let mut damaged = Damaged::new();
+    let all = BTreeSet::from_iter(damaged.other_calls(&[]).into_iter().map(|it| it.0));
+    let second = damaged.firsts("records")[1];
+    let whole = ["entries", "records", "keys", "places"];
+    // The backup has the keys of an erased call in the first segment.
+    for (first, lost) in [(second, &whole[..1]), (second, &whole[..2]), (0, &whole[..])] {
+        let damage = Damage { first, extension: "entries", bytes: 0..0, has_zeros: true };
+        damaged.apply(&damage);
+        let journal = damaged.scene.journal();
+        let path = |extension: &str| journal.join(format!("{}.{extension}", damage.stem()));
+        lost.iter().for_each(|it| fs::remove_file(path(it)).unwrap());
+        // The log has its own copy of the entries. A repair that fails leaves no file.
+        let without_copy = damaged.cmtpd("journal check --repair");
+        assert_eq!(without_copy.status.success(), lost == ["entries"], "{without_copy:?}");
+        assert_eq!(path("entries").exists(), lost == ["entries"]);
+        assert_eq!(damaged.repair(&damage), all);
+        assert!(damaged.start(&damage));
+        damaged.scene.stop();
+    }
+}
+
+#[test]
 fn a_repair_restores_no_key_while_the_end_of_the_journal_is_missing() {
     // [JRN-25]
     let mut damaged = Damaged::new();

@@ -50,8 +50,8 @@ enum Command {
         /// Check only the index, which takes seconds.
         #[arg(long)]
         index_only: bool,
-        /// First repair the damaged files of a stopped node. COPY is a backup, another member's data
-        /// directory, or s3://BUCKET/PREFIX. A damaged .entries file needs no copy. Erased calls stay erased.
+        /// First repair the damaged or missing files of a stopped node. COPY is a backup, another member's
+        /// data directory, or s3://BUCKET/PREFIX. A damaged .entries file needs no copy. Erased calls stay erased.
         #[arg(long, value_name = "COPY", conflicts_with = "index_only")]
         #[expect(clippy::option_option, reason = "an option whose value is optional")]
         repair: Option<Option<PathBuf>>,

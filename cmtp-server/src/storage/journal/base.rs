@@ -116,13 +116,18 @@ pub(super) fn open(dir: &Path, keys: &NodeKeys) -> Result<Base, JournalOpenError
         }
     }
     if is_damaged {
-        let path = dir.join(base::NAME);
-        let copied = fs::read(base::copy_path(dir))
-            .and_then(|file| write_whole(&path, &file, Existing::Replace));
-        copied.map_err(|source| JournalOpenError::Io { path, source })?;
+        restore(dir)?;
         tracing::warn!("restored the journal's base from its copy; check the disk");
     }
     Ok(base)
+}
+
+/// [PRU-1] Replaces the base by its copy, which [`read_own`] has accepted.
+pub(crate) fn restore(dir: &Path) -> Result<(), JournalOpenError> {
+    let path = dir.join(base::NAME);
+    let copied = fs::read(base::copy_path(dir))
+        .and_then(|file| write_whole(&path, &file, Existing::Replace));
+    copied.map_err(|source| JournalOpenError::Io { path, source })
 }
 
 /// [ERA-3] Removes a file. If it may have keys, it is overwritten first.

@@ -164,7 +164,7 @@ pub enum JournalOpenError {
         folder: PathBuf,
     },
     /// A file is missing.
-    #[error("journal {}: entries are missing before this file, starting at {next}; restore the directory from a backup", path.display())]
+    #[error("journal {}: entries are missing before this file, starting at {next}; run `cmtpd journal check --repair` with a copy that has them, or restore the directory from a backup", path.display())]
     Missing {
         /// The file after the gap.
         path: PathBuf,

@@ -175,3 +175,25 @@ async fn a_backup_just_after_an_erasure_has_the_base() {
     assert!(!backup.join("journal/lock").exists());
     assert_eq!(files(&backup.join("journal"), &["unfinished"]), [] as [PathBuf; 0]);
 }
+
+#[tokio::test]
+async fn a_repair_replaces_a_missing_base_and_missing_kept_commits() {
+    // [JRN-25] [PRU-1]
+    let mut scene = Scene::new(AGES);
+    scene.says("put ~0x001:color red");
+    scene.add_entries(300);
+    scene.prune_at(8).await;
+    scene.stop();
+    let backup = scene.home.file("backup");
+    scene.cmtpd(&format!("backup {}", backup.display()));
+    let number = scene.base().segments[0].number;
+    let kept = ["entries", "records", "keys"].map(|it| format!("kept-{number}.{it}"));
+    for lost in [&["base".to_owned()][..], &kept[..1], &kept[..]] {
+        lost.iter().for_each(|name| fs::remove_file(scene.journal().join(name)).unwrap());
+        scene.cmtpd(&format!("journal check --repair {}", backup.display()));
+        assert!(lost.iter().all(|name| scene.journal().join(name).exists()), "{lost:?}");
+    }
+    scene.node.restart();
+    assert_eq!(scene.says("get ~0x001:color"), "red");
+    scene.is_sound_lately();
+}
