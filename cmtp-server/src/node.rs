@@ -14,6 +14,7 @@ pub(crate) mod monitor;
 mod open;
 pub(crate) mod own_thread;
 mod peers;
+mod postponed;
 pub(crate) mod recovery;
 mod reload;
 pub(crate) mod repair;
@@ -40,6 +41,7 @@ use crate::builtin::evidence::retention::{Retention, Rules};
 use crate::config::{HttpsSettings, LOG};
 use crate::node::archive::Archiving;
 use crate::node::monitor::Monitor;
+use crate::node::postponed::Postponed;
 use crate::node::reload::Backends;
 use crate::node::warnings::WarningSubject;
 use crate::pipeline::Pipeline;
@@ -52,6 +54,7 @@ pub struct Node {
     /// The digest of the last journalled configuration. The lock also serializes reloads and key
     /// changes.
     changing: tokio::sync::Mutex<Option<Digest>>,
+    postponed: parking_lot::Mutex<Vec<Postponed>>,
     backends: Backends,
     /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
@@ -173,7 +176,8 @@ impl Node {
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
     /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`],
     /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. It also prunes
-    /// the journal, and warns of damage and of low disk space. Never returns.
+    /// the journal, warns of damage and of low disk space, and finishes the work that a full disk has
+    /// postponed. Never returns.
     pub async fn keep(&self) {
         #[inline(never)]
         fn boxed(this: &Node) -> BoxFuture<'_, ()> {
@@ -189,6 +193,7 @@ impl Node {
             self.keep_peers(),
             self.keep_summaries(),
             self.keep_outcomes(),
+            self.keep_postponed(),
             self.keep_timestamps(),
             self.keep_archive(),
             self.keep_retention(),

@@ -264,6 +264,41 @@ async fn an_outcome_that_did_not_fit_is_recorded_as_unknown_once_space_is_freed(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_on_a_full_disk_closes_the_open_writes_once_space_is_freed() {
+    // [JRN-6]
+    const WRITES: usize = 20;
+    let (volume, nats) = (Volume::new(24), NatsServer::start());
+    let route = "[[route]]\ntarget = \"0xSW:slow\"\nto = \"nats:slow\"\n";
+    let config = format!("bus = \"nats={}\"\n{CONFIG}{route}", nats.url);
+    let mut node = Node::start_in(volume.path(), &config, &[]);
+    let service = async_nats::connect(&nats.url).await.unwrap();
+    let mut requests = service.subscribe("slow").await.unwrap();
+    round_trip(&service).await;
+    let caller = Caller::new(&node);
+    let connection = caller.connect().await;
+    let writes = [(); WRITES].map(|()| caller.write(&connection, "0xSW:slow", ""));
+    let ballast = volume.fill();
+    let fill_journal = async {
+        assert_eq!(requests.by_ref().take(WRITES).count().await, WRITES);
+        for size in [20_000, 1_000, 1] {
+            let echo = || caller.write(&connection, "0xS:echo", &"x".repeat(size));
+            while connection.send(&echo()).await.unwrap().status() != Status::STORAGE_FULL {}
+        }
+    };
+    tokio::select! {
+        _ = join_all(writes.iter().map(|it| connection.send(it))) => panic!("the writes ended"),
+        () = fill_journal => node.kill(),
+    }
+    node.restart();
+    let check = || node.cmtpd(&["journal", "check", "--json"]).json();
+    assert!(check()["open"].as_u64().unwrap() > 0, "the start had room");
+    drop(ballast);
+    until("the writes are closed", async || check()["open"] == 0).await;
+    node.stop();
+    node.cmtpd(&["journal", "check"]).succeeded();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_disk_is_reported_and_waited_for() {
     let volume = Volume::new(24);
     let port = reserve_port();

@@ -19,7 +19,8 @@ use crate::config::{ApiKeyFile, Config, LOG, PeersError, api_keys_of, read_peers
 use crate::node::Node;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::Counters;
-use crate::node::open::{Foundation, close_unfinished};
+use crate::node::open::Foundation;
+use crate::node::postponed::Postponed;
 use crate::node::recovery::{NodeNotes, RecoveredState};
 use crate::node::reload::live;
 use crate::node::replica::Replica;
@@ -156,9 +157,9 @@ impl Standby {
             cluster: Some(Arc::clone(epoch.consensus())),
         };
         let node = Node::assemble(&config, self.services.clone(), foundation)?;
-        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
-        close_unfinished(&node, unfinished).await?;
-        node.retire(&keys).await?;
+        node.attempt(Postponed::Erasures(erased)).await?;
+        node.close_unfinished(unfinished).await?;
+        node.attempt(Postponed::Retirement).await?;
         node.revoke_unsupported().await?;
         if settings.peers.is_some() {
             // The last leader may have stopped before it journalled the key lists among the peers.
@@ -263,6 +264,7 @@ impl Node {
         tokio::join!(
             self.keep_summaries(),
             self.keep_outcomes(),
+            self.keep_postponed(),
             self.keep_retention(),
             self.keep_timestamps(),
             self.keep_archive(),
@@ -337,7 +339,7 @@ impl Node {
             committed => committed.map_err(RebuildError::from)?,
         }
         self.announce(&newer, live);
-        self.retire(&newer).await?;
+        self.attempt(Postponed::Retirement).await?;
         self.enrol_listener(&before.config).await?;
         Ok(true)
     }

@@ -167,14 +167,15 @@ impl From<RouteError> for NodeError {
 
 /// [JRN-4] Ignores a full disk or a lack of descriptors, neither of which prevents a start.
 ///
-/// With a full disk, the node responds with 507 until there is space. An unfinished message is
-/// closed when its write is retried, or at the next start.
+/// With a full disk, the node responds with 507 until there is space. The caller arranges a retry.
 pub(super) fn unless_full(error: RebuildError) -> Result<(), RebuildError> {
-    match error {
-        RebuildError::Journal(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
-            tracing::warn!(%error, "cannot write to the journal; unfinished messages and notes stay pending");
-            Ok(())
-        }
-        other => Err(other),
+    if !is_shortage(&error) {
+        return Err(error);
     }
+    tracing::warn!(%error, "cannot write to the journal; unfinished messages and notes stay pending");
+    Ok(())
+}
+
+pub(super) const fn is_shortage(error: &RebuildError) -> bool {
+    matches!(error, RebuildError::Journal(JournalError::Full | JournalError::NoDescriptor))
 }

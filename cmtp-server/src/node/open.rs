@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cmtp_spec::{EntryType, SECOND, limits};
-use futures::future::{BoxFuture, join_all};
+use cmtp_spec::{SECOND, limits};
+use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -32,8 +32,9 @@ use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::lost_entries::FailOn;
 use crate::node::monitor::{Counters, Monitor};
+use crate::node::postponed::Postponed;
 use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
-use crate::node::reload::{Backends, digest, live, log_websocket_apis};
+use crate::node::reload::{Backends, live, log_websocket_apis};
 use crate::node_keys::{CurrentKeys, NodeKeys, format};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::routes::local::{BuiltIns, Local};
@@ -142,14 +143,13 @@ impl Node {
             cluster: None,
         };
         let node = Self::assemble(config, services, foundation)?;
-        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
-        close_unfinished(&node, unfinished).await?;
-        match node.journal_initial(&notes, config).await {
-            Ok(()) => *node.changing.lock().await = Some(digest(config)),
-            Err(error) => unless_full(error)?,
-        }
+        node.attempt(Postponed::Erasures(erased)).await?;
+        node.close_unfinished(unfinished).await?;
+        node.attempt(Postponed::Config).await?;
+        let Pipeline { iam, ledger, .. } = &*node.pipeline;
+        iam.policies.journal_initial(ledger, notes.policy).await.or_else(unless_full)?;
         log.sign_first();
-        node.retire(&keys).await?;
+        node.attempt(Postponed::Retirement).await?;
         node.revoke_unsupported().await?;
         node.repeat_removals().await?;
         match node.apply_peers(peers).await {
@@ -262,6 +262,7 @@ impl Node {
             archiving: Archiving::open(config, &pipeline, &monitor)?,
             pipeline,
             changing: tokio::sync::Mutex::default(),
+            postponed: parking_lot::Mutex::default(),
             backends,
             _publishing: publishing,
             monitor,
@@ -270,47 +271,12 @@ impl Node {
         })
     }
 
-    /// Journals the pending notes, and the configuration and the policies if they have changed.
-    async fn journal_initial(
-        &self,
-        notes: &NodeNotes,
-        config: &Config,
-    ) -> Result<(), RebuildError> {
-        let Pipeline { iam, ledger, .. } = &*self.pipeline;
-        ledger.journal.noted().await?;
-        if notes.config != Some(digest(config)) {
-            ledger.note(EntryType::CONFIG, config.to_toml().as_bytes()).await?;
-        }
-        iam.policies.journal_initial(ledger, notes.policy).await
-    }
-
-    /// Revokes the sessions that were issued under retired keys.
-    pub(super) async fn retire(&self, keys: &NodeKeys) -> Result<(), RebuildError> {
-        let retired = self.pipeline.iam.sessions.retire(keys).await;
-        retired.map_err(RebuildError::from).or_else(unless_full)
-    }
-
     /// Revokes the sessions that the identity providers in force no longer support.
     pub(super) async fn revoke_unsupported(&self) -> Result<(), RebuildError> {
         let live = self.pipeline.live();
         let revoked = self.pipeline.iam.sessions.revoke_unsupported(&live.issuers).await;
         revoked.map_err(RebuildError::from).or_else(unless_full)
     }
-}
-
-/// [JRN-6] Closes the messages that a crash or a failover left open. Forwarded writes are
-/// queued to be resumed instead.
-pub(super) async fn close_unfinished(
-    node: &Node,
-    unfinished: Vec<Vec<u64>>,
-) -> Result<(), RebuildError> {
-    // Concurrently, so that they share commits.
-    let ledger = &node.pipeline.ledger;
-    let closing = unfinished
-        .iter()
-        .filter(|it| !ledger.reopen_forward(it))
-        .map(|it| ledger.close_message(it));
-    join_all(closing).await.into_iter().try_for_each(|closed| closed.map(drop).or_else(unless_full))
 }
 
 /// Opens the index and recovers the node's state. A damaged index is rebuilt from the journal.

@@ -14,6 +14,7 @@ use crate::config::{self, Config};
 use crate::node::Node;
 use crate::node::archive::ArchiveState;
 use crate::node::error::{NodeError, unless_full};
+use crate::node::postponed::Postponed;
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
@@ -102,7 +103,7 @@ impl Node {
         self.pipeline.ledger.journal.begin(Arc::clone(&newer), vec![note]);
         let noted = self.pipeline.ledger.journal.noted().await.map_err(RebuildError::from);
         noted.or_else(unless_full)?;
-        self.retire(&newer).await?;
+        self.attempt(Postponed::Retirement).await?;
         self.enrol_listener(&before.config).await?;
         tracing::info!(number, "switched to a new key list");
         Ok(true)

@@ -229,8 +229,14 @@ impl Ledger {
     /// [MSH-21] Queues an interrupted message for [`Self::close_unclosed`] if it is a forwarded
     /// write that can be sent again, and returns whether it is.
     pub(crate) fn reopen_forward(&self, pieces: &[u64]) -> bool {
+        self.open_forward(pieces).is_some() && self.reopen_write(pieces)
+    }
+
+    /// [JRN-6] Like [`Self::reopen_forward`], for any write that has an intent and no outcome.
+    pub(crate) fn reopen_write(&self, pieces: &[u64]) -> bool {
         let claim = || {
-            let (_, piece) = self.open_forward(pieces)?;
+            let piece = self.journal.piece(*pieces.first()?).ok();
+            let piece = piece.filter(|it| it.entry.entry_type == EntryType::INTENT)?;
             let (caller, origin) = caller_and_origin(&piece)?;
             self.writes
                 .claim(caller, Ipv6Addr::UNSPECIFIED.into(), piece.entry.message_id, origin)

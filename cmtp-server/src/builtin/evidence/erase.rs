@@ -105,8 +105,9 @@ impl Eraser {
         Arc::clone(&self.inner).erase(names, degree).await
     }
 
-    /// [ERA-2] Finishes erasures that a crash interrupted after their notes were written.
-    pub(crate) async fn finish_interrupted(&self, erased: &[Pending]) {
+    /// [ERA-2] Finishes erasures that a crash interrupted after their notes were written. Returns
+    /// whether they have to wait for disk space.
+    pub(crate) async fn finish_interrupted(&self, erased: &[Pending]) -> bool {
         for degree in [Degree::Redact, Degree::Forget] {
             let pending: Vec<_> = erased.iter().filter(|it| it.degree == degree).collect();
             pending.iter().for_each(|it| self.inner.forget(&it.pieces));
@@ -121,10 +122,11 @@ impl Eraser {
                 Err(error) => {
                     tracing::error!(%error, messages = pending.len(), "cannot finish an interrupted erasure; the data is still on disk");
                     // The other degree would wait for the same log.
-                    return;
+                    return matches!(error, DestroyError::NotMoved);
                 }
             }
         }
+        false
     }
 }
 
