@@ -147,6 +147,8 @@ pub struct Config {
     pub retention: RetentionSettings,
     /// Time that the clock must run steadily before retention follows a forward jump.
     pub retention_clock_wait: std::time::Duration,
+    /// The date to which retention follows a jump of the clock of more than a day.
+    pub retention_confirmed_date: Option<jiff::civil::Date>,
     /// The age up to which the log keeps the hash of an expired entry. Without it, no entry leaves the journal.
     pub retention_log_age: Option<std::time::Duration>,
     /// The keys that State accepts.
@@ -211,6 +213,7 @@ impl Config {
             journal: JournalSettings::default(),
             retention: RetentionSettings::default(),
             retention_clock_wait: RetentionTable::CLOCK_WAIT,
+            retention_confirmed_date: None,
             retention_log_age: None,
             state: StateSettings::default(),
             log: LogSettings::default(),
@@ -286,6 +289,8 @@ impl Config {
             let span = retention.span();
             config.retention_clock_wait =
                 retention.get_ref().clock_wait().map_err(at(span.clone()))?;
+            config.retention_confirmed_date =
+                retention.get_ref().confirmed_date().map_err(at(span.clone()))?;
             config.retention_log_age = retention.get_ref().log_age().map_err(at(span.clone()))?;
             config.retention = retention.into_inner().settings().map_err(at(span))?;
         }

@@ -36,8 +36,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::issuers::Issuers;
 use crate::builtin::evidence::log::LogService;
+use crate::builtin::evidence::retention::{ClockRules, Retention, Rules};
 use crate::builtin::evidence::retention::{PruneRules, Storage, keep_pruned};
-use crate::builtin::evidence::retention::{Retention, Rules};
 use crate::config::{HttpsSettings, LOG};
 use crate::node::archive::Archiving;
 use crate::node::monitor::Monitor;
@@ -213,11 +213,12 @@ impl Node {
             let config = &self.pipeline.live().config;
             Rules {
                 settings: config.retention,
-                clock_wait: config.retention_clock_wait,
+                clock: ClockRules::of(config),
                 is_pruning: config.retention_log_age.is_some(),
             }
         };
-        retention.keep(rules, |warning| self.set_warning(WarningSubject::Retention, warning)).await;
+        let warn = |warning| self.set_warning(WarningSubject::Retention, warning);
+        retention.keep(&self.data, rules, warn).await;
     }
 
     /// Removes expired entries from the disk, if `retention.log-age` is set. Never returns.
@@ -237,7 +238,7 @@ impl Node {
         let rules = || std::future::ready(PruneRules::of(&self.pipeline.live().config));
         let warn = |warning| self.set_warning(WarningSubject::Pruning, warning);
         let repair = |part| self.repair_part(part);
-        keep_pruned(&self.pipeline.ledger.journal, rules, storage, warn, repair).await;
+        keep_pruned(&self.pipeline.ledger.journal, &self.data, rules, storage, warn, repair).await;
     }
 
     /// Maintains the table of writes once a second. Never returns.

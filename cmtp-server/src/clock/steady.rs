@@ -30,19 +30,34 @@ impl SteadyClock {
         Self { time, last: now, steady_since: now.monotonic }
     }
 
+    /// Returns the latest time that is known to have passed, even if the wall clock is now behind it.
+    pub(crate) const fn passed(&self) -> u64 {
+        self.time
+    }
+
     /// Returns the time, which is never ahead of the wall clock. It catches up once that has been
     /// steady for `wait`.
     pub(crate) fn advance(&mut self, now: ClockReading, wait: Duration) -> u64 {
+        self.advance_if(now, wait, true)
+    }
+
+    /// Like [`Self::advance`], but follows only the monotonic clock unless `may_catch_up`.
+    pub(crate) fn advance_if(
+        &mut self,
+        now: ClockReading,
+        wait: Duration,
+        may_catch_up: bool,
+    ) -> u64 {
         let elapsed = micros(now.monotonic - self.last.monotonic);
         if now.wall.abs_diff(self.last.wall.saturating_add(elapsed)) > JUMP {
             self.steady_since = now.monotonic;
         }
         self.last = now;
-        self.time = match now.monotonic - self.steady_since >= wait {
+        self.time = match may_catch_up && now.monotonic - self.steady_since >= wait {
             true => now.wall,
-            false => now.wall.min(self.time.saturating_add(elapsed)),
+            false => self.time.saturating_add(elapsed),
         };
-        self.time
+        self.time.min(now.wall)
     }
 }
 

@@ -43,7 +43,8 @@ impl MemberState {
             }
         };
         let storage = move || replica.to_prune();
-        keep_pruned(self.standby.replica.journal(), rules, storage, warn, repair).await;
+        let data = &self.standby.local.data;
+        keep_pruned(self.standby.replica.journal(), data, rules, storage, warn, repair).await;
     }
 
     /// Returns the digest and the rules of the newest `config` entry, unless its digest is `known`.

@@ -222,6 +222,12 @@ pub enum ConfigError {
     /// `retention.clock-wait` is not a duration.
     #[error("retention.clock-wait: {0}")]
     RetentionClockWait(cmtp_base::text::BadDuration),
+    /// `retention.confirmed-date` is not a date.
+    #[error("retention.confirmed-date {date:?}: expected today's date, such as \"2027-01-31\"")]
+    RetentionConfirmedDate {
+        /// The value.
+        date: String,
+    },
     /// A witness's key is invalid.
     #[error("log.witness key: {error}; use the output of: cmtpd witness --vkey")]
     WitnessKey {

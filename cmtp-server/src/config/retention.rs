@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cmtp_base::text::{duration, format_duration, period};
 use cmtp_spec::limits;
+use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, ConfigError};
@@ -29,6 +30,7 @@ pub(super) struct RetentionTable {
     log_age: Option<String>,
     versions: Option<u64>,
     clock_wait: Option<String>,
+    confirmed_date: Option<String>,
 }
 
 impl RetentionTable {
@@ -40,11 +42,14 @@ impl RetentionTable {
     pub(super) fn of(config: &Config) -> Option<Self> {
         let Config { retention: settings, retention_clock_wait: wait, .. } = *config;
         let clock_wait = (wait != Self::CLOCK_WAIT).then(|| format_duration(wait));
-        (settings != RetentionSettings::default() || clock_wait.is_some()).then(|| Self {
+        let confirmed_date = config.retention_confirmed_date.map(|it| it.to_string());
+        let has_clock_key = clock_wait.is_some() || confirmed_date.is_some();
+        (settings != RetentionSettings::default() || has_clock_key).then(|| Self {
             age: settings.age.map(format_age),
             log_age: config.retention_log_age.map(format_age),
             versions: settings.versions,
             clock_wait,
+            confirmed_date,
         })
     }
 
@@ -60,6 +65,12 @@ impl RetentionTable {
     pub(super) fn clock_wait(&self) -> Result<Duration, ConfigError> {
         let wait = self.clock_wait.as_deref().map_or(Ok(Self::CLOCK_WAIT), duration);
         wait.map_err(ConfigError::RetentionClockWait)
+    }
+
+    pub(super) fn confirmed_date(&self) -> Result<Option<Date>, ConfigError> {
+        let Some(text) = &self.confirmed_date else { return Ok(None) };
+        let date = text.parse().ok().map(Some);
+        date.ok_or_else(|| ConfigError::RetentionConfirmedDate { date: text.clone() })
     }
 
     pub(super) fn settings(self) -> Result<RetentionSettings, ConfigError> {

@@ -73,7 +73,7 @@ async fn lock_taken_while_the_clock_was_ahead_expires_after_its_ttl() {
 }
 
 #[tokio::test]
-async fn a_jump_of_the_clock_destroys_nothing_until_it_has_lasted() {
+async fn a_brief_jump_of_the_clock_destroys_nothing() {
     // [RET-6]
     let mut scene = Scene::new("age = \"7d\"\nclock-wait = \"1h\"");
     for line in ["pub ~orders old-order", "put ~0x001:voucher 50 --ttl 604800"] {
@@ -91,10 +91,39 @@ async fn a_jump_of_the_clock_destroys_nothing_until_it_has_lasted() {
     until("the warning ends", async || !scene.warns_of("the clock jumped ahead")).await;
     assert_eq!(scene.says("sub ~orders --from 1 --count 1"), "old-order");
     assert_eq!(scene.says("get ~0x001:voucher"), "50");
+}
 
-    let file = scene.node.data().join("cmtpd.toml");
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace("\"1h\"", "\"1s\"")).unwrap();
-    scene.node.signal("HUP");
-    scene.at(8 * 24);
+#[tokio::test]
+async fn a_jump_of_over_a_day_destroys_nothing_until_its_date_is_confirmed() {
+    // [RET-6]
+    const ADVICE: &str = "set confirmed-date = ";
+    let mut scene = Scene::new("age = \"3h\"\nclock-wait = \"1s\"");
+    scene.says("pub ~orders old-order");
+    scene.at(8);
     scene.loses("old-order").await;
+
+    scene.says("pub ~orders new-order");
+    scene.at(20 * 24);
+    // The second start finds only entries with the wrong time.
+    for _ in 0..2 {
+        until("the node asks for the date", async || scene.warns_of(ADVICE)).await;
+        scene.says("call ~0xS:echo -d later");
+        // The jump outlasts `clock-wait`.
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        assert!(scene.warns_of(ADVICE) && scene.has("new-order"));
+        scene.stop();
+        scene.node.restart();
+    }
+
+    until("the node asks for the date", async || scene.warns_of(ADVICE)).await;
+    let status = scene.cmtpd("status");
+    let mut words = status.split_whitespace().skip_while(|it| *it != "confirmed-date");
+    let date = words.nth(2).unwrap();
+    let file = scene.node.data().join("cmtpd.toml");
+    let config = fs::read_to_string(&file).unwrap();
+    let confirmed = format!("[retention]\nconfirmed-date = {date}");
+    fs::write(&file, config.replace("[retention]", &confirmed)).unwrap();
+    scene.node.signal("HUP");
+    scene.loses("new-order").await;
+    until("the warning ends", async || !scene.warns_of("the clock jumped ahead")).await;
 }

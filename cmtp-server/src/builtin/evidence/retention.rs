@@ -9,14 +9,15 @@ mod prune;
 mod pruner;
 mod space;
 mod sweep;
+mod trusted_clock;
 
 use std::convert::Infallible;
 use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
-use cmtp_base::text::format_duration;
 use cmtp_codec::journal::Degree;
 use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
@@ -26,10 +27,10 @@ pub(crate) use crate::builtin::evidence::retention::prune::{KEPT_BYTES, Storage}
 pub(crate) use crate::builtin::evidence::retention::pruner::{PruneRules, keep_pruned};
 pub(crate) use crate::builtin::evidence::retention::space::{ciphertext_size, is_worth_compacting};
 use crate::builtin::evidence::retention::sweep::{Due, Sweep};
+pub(crate) use crate::builtin::evidence::retention::trusted_clock::ClockRules;
+use crate::builtin::evidence::retention::trusted_clock::TrustedClock;
 use crate::builtin::state::{Rows, State};
 use crate::clock;
-use crate::clock::micros;
-use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError, REPAIR_ADVICE};
@@ -49,8 +50,7 @@ pub(crate) struct Retention {
 /// The current retention settings.
 pub(crate) struct Rules {
     pub(crate) settings: RetentionSettings,
-    /// Time for which the clock must run steadily before retention follows a forward jump.
-    pub(crate) clock_wait: Duration,
+    pub(crate) clock: ClockRules,
     /// Whether `retention.log-age` is set.
     pub(crate) is_pruning: bool,
 }
@@ -74,18 +74,24 @@ impl Retention {
 
     /// Sweeps immediately, then hourly and whenever the settings change. Never returns.
     ///
-    /// `warn` is given a warning while retention is delayed, and `None` otherwise.
-    pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
-        let (mut last, mut steady) = (None, start_clock(&self.journal, rules().clock_wait).await);
+    /// `data` is the data directory. `warn` is given a warning while retention is delayed, and `None` otherwise.
+    pub(crate) async fn keep(
+        mut self,
+        data: &Path,
+        rules: impl Fn() -> Rules,
+        warn: impl Fn(Option<String>),
+    ) {
+        let mut trusted = TrustedClock::start(&self.journal, data, rules().clock).await;
+        let mut last = None;
         let mut failure = None;
         loop {
-            let (Rules { settings, clock_wait, is_pruning }, reading) = (rules(), read_clocks());
-            // [RET-6] One wrong reading of the clock must not destroy anything.
-            let (now, started) = (steady.advance(reading, clock_wait), reading.monotonic);
+            let Rules { settings, clock, is_pruning } = rules();
+            // [RET-6] A wrong clock must not destroy anything.
+            let time = trusted.read(clock).await;
+            let now = time.now;
+            let started = Instant::now();
             let is_on = settings != RetentionSettings::default();
-            // An ordinary start lags by about `clock_wait`.
-            let is_far = reading.wall - now > micros(clock_wait).saturating_add(HOUR);
-            let jump = is_far.then(|| clock_jump_warning(reading.wall - now, clock_wait));
+            let jump = time.warning(clock);
             let report = |failure: Option<String>| warn(jump.clone().or(failure).filter(|_| is_on));
             report(failure.clone());
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
@@ -206,17 +212,6 @@ impl Retention {
     }
 }
 
-/// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier
-/// starts under a wrong clock.
-async fn start_clock(journal: &Arc<Journal>, wait: Duration) -> SteadyClock {
-    let now = read_clocks();
-    let before = now.wall.saturating_sub(micros(wait));
-    let entry =
-        blocking(journal, move |journal| journal.follow().last_until(before)).await.flatten();
-    // If the journal can't be read, nothing expires until `wait` has passed.
-    SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
-}
-
 /// Warns once a sweep has run for an hour, whatever delays it.
 async fn warn_if_overdue(warn: &impl Fn(Option<String>)) -> Infallible {
     let started = clock::now();
@@ -225,20 +220,6 @@ async fn warn_if_overdue(warn: &impl Fn(Option<String>)) -> Infallible {
     }
     warn(Some(OVERDUE.to_owned()));
     std::future::pending().await
-}
-
-fn read_clocks() -> ClockReading {
-    ClockReading { wall: clock::now(), monotonic: Instant::now() }
-}
-
-/// Returns the warning for a wall clock that is `ahead` microseconds ahead of retention.
-fn clock_jump_warning(ahead: u64, wait: Duration) -> String {
-    format!(
-        "the clock jumped ahead by about {}, or the node was down for that long; retention follows once the clock has run steadily \
-         for {} (retention.clock-wait), so correct it now if it is wrong",
-        format_duration(Duration::from_secs(ahead / HOUR * 3_600)),
-        format_duration(wait)
-    )
 }
 
 /// An error that aborts a sweep.

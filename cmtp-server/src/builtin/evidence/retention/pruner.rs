@@ -1,6 +1,7 @@
 //! The background task that prunes a journal. Each member of a cluster runs its own.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,8 @@ use tokio::time::sleep;
 
 use crate::builtin::evidence::destroy::blocking;
 use crate::builtin::evidence::retention::prune::{Progress, Run, Storage, renew_signature};
-use crate::builtin::evidence::retention::{HOUR, POLL_INTERVAL, read_clocks, start_clock};
+use crate::builtin::evidence::retention::trusted_clock::{ClockRules, TrustedClock};
+use crate::builtin::evidence::retention::{HOUR, POLL_INTERVAL};
 use crate::clock::micros;
 use crate::config::{ArchiveSettings, Config};
 use crate::storage::archive::DamagedPart;
@@ -20,7 +22,7 @@ use crate::storage::journal::Journal;
 pub(crate) struct PruneRules {
     /// `retention.age` and `retention.log-age`, if both are set.
     ages: Option<(Duration, Duration)>,
-    clock_wait: Duration,
+    clock: ClockRules,
     archive: Option<ArchiveSettings>,
 }
 
@@ -28,7 +30,7 @@ impl PruneRules {
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             ages: config.retention.age.zip(config.retention_log_age),
-            clock_wait: config.retention_clock_wait,
+            clock: ClockRules::of(config),
             archive: config.archive.clone(),
         }
     }
@@ -40,20 +42,24 @@ impl PruneRules {
 /// pruning fails, and `None` otherwise. `repair` is given a damaged part of the archive, which pruning waits for.
 pub(crate) async fn keep_pruned<F: Future<Output = PruneRules>>(
     journal: &Arc<Journal>,
+    data: &Path,
     rules: impl Fn() -> F,
     storage: impl Fn() -> io::Result<Option<Storage>> + Send + Sync + 'static,
     warn: impl Fn(Option<String>),
     repair: impl Fn(Part),
 ) {
     let storage: Arc<StorageFn> = Arc::new(storage);
-    let mut steady = start_clock(journal, rules().await.clock_wait).await;
+    let mut trusted = TrustedClock::start(journal, data, rules().await.clock).await;
     let mut last = None;
     let mut retry: Option<(Instant, Duration)> = None;
     loop {
         let rules = rules().await;
-        // [RET-6] One wrong reading of the clock must not remove anything.
-        let now = steady.advance(read_clocks(), rules.clock_wait);
-        let state = (rules.ages, journal.follow().erasures(), journal.signing().list().number);
+        // [RET-6] A wrong clock must not remove anything.
+        let time = trusted.read(rules.clock).await;
+        let now = time.now;
+        let is_held = time.is_held && rules.ages.is_some();
+        let state =
+            (rules.ages, is_held, journal.follow().erasures(), journal.signing().list().number);
         let is_due =
             last.is_none_or(|(seen, at): (_, u64)| seen != state || now.abs_diff(at) >= HOUR);
         let started = Instant::now();
@@ -70,7 +76,7 @@ pub(crate) async fn keep_pruned<F: Future<Output = PruneRules>>(
             }
             let warning =
                 |error| format!("expired entries stay on the disk, because pruning fails: {error}");
-            warn(result.err().map(warning));
+            warn(result.err().map(warning).or_else(|| is_held.then(|| HELD.to_owned())));
         }
         // Callers get the disk half of the time.
         sleep(POLL_INTERVAL.max(started.elapsed().min(RETRY_MAX))).await;
@@ -110,4 +116,7 @@ async fn run(
     }
 }
 
+/// A follower runs no retention, so this is its only warning.
+const HELD: &str = "pruning is late, because the clock jumped or the node was down for over a day; check the clock, \
+                    and set retention.confirmed-date to today";
 const RETRY_MAX: Duration = Duration::from_secs(600);
