@@ -302,6 +302,7 @@ impl HttpService {
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;
         }
+        self.responses.sent.prevent_compression(&mut headers);
         let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
         let knows_caller = request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
         let mut mcp = match (&mut body_rule, &self.sessions) {

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use cmtp_codec::http::{is_listed_not_secret, is_secret};
 use cmtp_view::{BodyFormat, BodyText};
 use futures::{StreamExt, stream};
-use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+};
 use memchr::memmem;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
@@ -40,6 +42,13 @@ impl SentSecrets {
         });
         let texts = secret.flat_map(|(_, value)| credential_texts(value.as_bytes()));
         Self(texts.map(Cow::into_owned).collect())
+    }
+
+    /// Makes a request ask for an uncompressed response, because [`Self::guard`] does not decompress a stream.
+    pub(super) fn prevent_compression(&self, request: &mut HeaderMap) {
+        if !self.0.is_empty() {
+            request.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
     }
 
     /// Removes each header that has a credential.

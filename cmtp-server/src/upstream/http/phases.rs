@@ -209,6 +209,8 @@ impl HttpRequest<'_> {
                 let opening = handshake.open(exchange, input, &responses.filter, extras);
                 let mut reply = Box::pin(opening).await?;
                 reply.fields.extend(own);
+                // [HTP-50] A service's frames are neither masked nor compressed.
+                reply.segments = reply.segments.take().map(|it| responses.sent.guard(it, false));
                 return Ok(reply);
             }
             // [DUP-17] The service has taken the handshake for a plain `GET`.

@@ -275,3 +275,24 @@ fn a_client_that_stops_reading_is_cut() {
         assert!(bytes_of(&layers, Step::SEGMENT).len() < 50 << 20);
     }
 }
+
+#[test]
+fn a_routes_credential_passes_in_no_websocket_and_no_compressed_stream() {
+    // [HTP-50]
+    let files = cmtp_tests::Home::empty();
+    let file = files.file("key");
+    std::fs::write(&file, "Bearer sk-0123456789").unwrap();
+    let duplex = Duplex::new(&format!("send = {{ authorization = {{ file = {file:?} }} }}"));
+    for entrance in duplex.all() {
+        let mut conversation = duplex.api.converse(&entrance);
+        conversation.exchange();
+        conversation.api.write(b"\x81\x0dsk-0123456789");
+        conversation.assert_cut();
+
+        let mut client = entrance.send(&entrance.call("GET /a").header("accept-encoding", "gzip"));
+        let (request, api) = duplex.api.accept();
+        assert_eq!(request.header("accept-encoding"), "identity");
+        api.respond(200, "fine");
+        assert_eq!(client.head().status(), 200);
+    }
+}
