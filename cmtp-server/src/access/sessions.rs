@@ -225,13 +225,13 @@ impl Sessions {
         Ok(())
     }
 
-    /// [ISS-27] Revokes the grants that `issuers` no longer support. They end even if the journal fails.
-    pub(crate) async fn revoke_unsupported(&self, issuers: &Issuers) -> Result<(), JournalError> {
+    /// [ISS-27] Ends the grants that `issuers` no longer support, and returns them for [`Self::revoke_all`].
+    pub(crate) fn end_unsupported(&self, issuers: &Issuers) -> Vec<GrantName> {
         let listed = self.page(None, usize::MAX).into_iter();
         let unsupported = listed.filter(|(_, grant, _)| !grant.is_supported_by(issuers));
         let names: Vec<GrantName> = unsupported.map(|(name, ..)| name).collect();
         if names.is_empty() {
-            return Ok(());
+            return names;
         }
         for name in &names {
             self.grants.lock().end(*name);
@@ -241,6 +241,11 @@ impl Sessions {
             sessions = names.len(),
             "ended the sessions that no [[issuer]] supports any more"
         );
+        names
+    }
+
+    /// Journals the revocation of each of these grants.
+    pub(crate) async fn revoke_all(&self, names: &[GrantName]) -> Result<(), JournalError> {
         for batch in names.chunks(REVOKED_AT_ONCE) {
             let mut revoking = Vec::new();
             for name in batch {

@@ -273,9 +273,8 @@ impl Node {
 
     /// Revokes the sessions that the identity providers in force no longer support.
     pub(super) async fn revoke_unsupported(&self) -> Result<(), RebuildError> {
-        let live = self.pipeline.live();
-        let revoked = self.pipeline.iam.sessions.revoke_unsupported(&live.issuers).await;
-        revoked.map_err(RebuildError::from).or_else(unless_full)
+        let ended = self.pipeline.iam.sessions.end_unsupported(&self.pipeline.live().issuers);
+        self.attempt(Postponed::Revocations(ended)).await
     }
 }
 

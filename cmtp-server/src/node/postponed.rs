@@ -5,6 +5,7 @@
 use std::mem;
 use std::time::Duration;
 
+use cmtp_codec::session::GrantName;
 use cmtp_spec::EntryType;
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -26,6 +27,8 @@ pub(super) enum Postponed {
     Config,
     /// Revoking the sessions of retired keys.
     Retirement,
+    /// Journalling the end of these sessions, which would otherwise return with their identity provider.
+    Revocations(Vec<GrantName>),
 }
 
 impl Node {
@@ -71,6 +74,9 @@ impl Node {
             Postponed::Retirement => {
                 let iam = &self.pipeline.iam;
                 iam.sessions.retire(&iam.keys.get()).await.map_err(RebuildError::from)
+            }
+            Postponed::Revocations(names) => {
+                self.pipeline.iam.sessions.revoke_all(names).await.map_err(RebuildError::from)
             }
         };
         if result.as_ref().is_err_and(is_shortage) {

@@ -208,7 +208,7 @@ async fn commit(
         // [ISS-27] A reload may have removed its provider while the consent was being journalled.
         let live = exchange.pipeline.live();
         if !grant.is_supported_by(&live.issuers) {
-            sessions.revoke_unsupported(&live.issuers).await?;
+            sessions.revoke_all(&sessions.end_unsupported(&live.issuers)).await?;
         }
     }
     tracing::debug!(?target, persona = %caller, "session");
