@@ -200,7 +200,8 @@ async fn old_messages_expire_and_live_state_survives() {
     ] {
         assert!(!scene.says(line).starts_with('4'), "{line}");
     }
-    (1..=5).for_each(|it| assert_eq!(scene.says("pub ~orders old-order"), it.to_string()));
+    (1..=2).for_each(|it| assert_eq!(scene.says("pub ~orders old-order"), it.to_string()));
+    (3..=5).for_each(|it| assert_eq!(scene.says("pub ~orders needed"), it.to_string()));
     // The first write is retained for its dead letter and leaves events 1 and 2 pending. The
     // second, which acknowledges them, expires.
     for said in ["bury -H events:3", "ack -H events:1-2", "ack -H events:4"] {
@@ -235,13 +236,10 @@ async fn old_messages_expire_and_live_state_survives() {
         ("put ~0x001:lease z", "version 2"),
         ("call ~hello.mcom -d hi", "hi"),
         ("pub ~quiet news", "2"),
-        ("sub ~orders --from 1 --count 1", "young"),
-        (
-            "group list ~orders",
-            "billing: 1 events left, 0 of them with members, 1 dead letters, 1 expired",
-        ),
-        ("sub ~orders --group billing --count 1", "young"),
-        ("sub ~orders --group new --count 1", "young"),
+        ("sub ~orders --from 1 --count 1", "needed"),
+        ("group list ~orders", "billing: 2 events left, 0 of them with members, 1 dead letters"),
+        ("sub ~orders --group billing --count 1", "needed"),
+        ("sub ~orders --group new --count 1", "needed"),
     ] {
         assert_eq!(scene.says(line), said, "{line}");
     }

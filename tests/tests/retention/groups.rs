@@ -20,25 +20,56 @@ fn assert_rebuilds(scene: &mut Scene) {
 }
 
 #[tokio::test]
-async fn the_log_the_list_and_a_member_report_events_that_expired_unfinished() {
+async fn an_event_expires_only_once_every_group_has_processed_it() {
+    // [RET-3]
+    let mut scene = Scene::new("age = \"3h\"");
+    // Each row has a channel, the writes that leave its event 2 unprocessed, and the write that ends this.
+    let table = [
+        ("unread", &["ack -H events:1"][..], "ack -H events:2-3"),
+        ("skipped", &["ack -H events:1,3"], "ack -H events:2"),
+        ("retried", &["ack -H events:1,3", "nack -H events:2"], "ack -H events:2"),
+        ("buried", &["ack -H events:1,3", "bury -H events:2"], "ack -H events:2"),
+        ("unused", &["ack -H events:1"], "remove"),
+    ];
+    let write = |scene: &Scene, group: &str, verb: &str| {
+        let said = scene.says(&format!("call ~0xEW:{group} -H verb:{verb}"));
+        assert!(said.contains("position"), "{group} {verb}: {said}");
+    };
+    for (channel, verbs, _) in table {
+        (1..=3).for_each(|it| drop(scene.says(&format!("pub ~{channel} {channel}-{it}"))));
+        write(&scene, &format!("{channel}:stock"), "ack -H events:1-3");
+        verbs.iter().for_each(|verb| write(&scene, &format!("{channel}:billing"), verb));
+    }
+    scene.at(4);
+    let warning = "\"billing\" has not processed event 2 (other such channels: 4)";
+    until("the node warns", async || scene.warns_of(warning)).await;
+    assert_rebuilds(&mut scene);
+    // The sweep after the restart must end before the groups change.
+    until("the node warns again", async || scene.warns_of(warning)).await;
+    for (channel, _, last) in table {
+        let kept = [1, 2, 3].map(|it| scene.has(&format!("{channel}-{it}")));
+        assert_eq!(kept, [false, true, true], "{channel}");
+        write(&scene, &format!("{channel}:billing"), last);
+    }
+    scene.at(6);
+    until("the warning ends", async || !scene.warns_of("has not processed")).await;
+    for (channel, ..) in table {
+        scene.loses(&format!("{channel}-3")).await;
+    }
+    assert_rebuilds(&mut scene);
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn an_erased_group_keeps_no_events_and_learns_which_have_expired() {
     // [GRP-10] [RET-4]
     let mut scene = Scene::new("age = \"3h\"");
-    scene.stop();
-    let data = scene.node.data().to_owned();
-    let config = fs::read_to_string(data.join("cmtpd.toml")).unwrap();
-
-    scene.node = scene.clock.start_wrapped(&data, &config, &["env", "RUST_LOG=warn"]).unwrap();
     (1..=6).for_each(|_| drop(scene.says("pub ~orders old-order")));
     scene.says("call ~0xEW:orders:billing -H verb:ack -H events:1-2,4");
     scene.says("call ~0xEW:orders:stock -H verb:ack -H events:1-6");
+    scene.cmtpd("erase --forget --of 0xE:orders:billing --yes");
     scene.at(4);
     scene.loses("old-order").await;
-    let logged = || scene.node.log();
-    until("the sweep warns", async || logged().contains("before a group finished them")).await;
-    assert!(logged().contains("billing") && !logged().contains("stock"), "{}", logged());
-    let listed = "billing: 0 events left, 0 of them with members, 0 dead letters, 3 expired\n\
-                  stock: 0 events left, 0 of them with members, 0 dead letters";
-    assert_eq!(scene.says("group list ~orders"), listed);
 
     scene.says("pub ~orders young");
     let url = scene.node.url("orders");
@@ -51,6 +82,8 @@ async fn the_log_the_list_and_a_member_report_events_that_expired_unfinished() {
     assert!(member("billing").contains("3 of the events 3 to 6 expired"));
     assert_eq!(member("stock"), "");
     assert_rebuilds(&mut scene);
+    let listed = "billing: 0 events left, 0 of them with members, 0 dead letters, 3 expired\n\
+                  stock: 0 events left, 0 of them with members, 0 dead letters";
     assert_eq!(scene.says("group list ~orders"), listed);
     scene.is_sound(&[]);
 }

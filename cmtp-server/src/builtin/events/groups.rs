@@ -1,6 +1,7 @@
 //! Consumer groups, whose members share the events of a channel. See `cmtp-spec/spec/29-events.md`,
 //! section Groups.
 
+mod backlog;
 mod change;
 mod claims;
 mod delay;
@@ -19,8 +20,8 @@ use std::sync::Arc;
 use futures::stream;
 use serde_json::json;
 
+pub(crate) use crate::builtin::events::groups::backlog::Backlogs;
 pub(super) use crate::builtin::events::groups::change::GroupCommand;
-pub(crate) use crate::builtin::events::groups::expiry::Expiring;
 use crate::builtin::events::groups::member::Member;
 pub(crate) use crate::builtin::events::groups::progress::sequence_of;
 use crate::builtin::events::groups::progress::{DeadLetter, GroupId};

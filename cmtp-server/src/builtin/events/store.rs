@@ -82,7 +82,7 @@ impl EventStore {
 
     /// [RET-4] Returns the sequence number up to which all events have expired.
     pub(super) fn expired(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
-        Ok(self.rows.erased(view, &expired_key(channel))?.unwrap_or_default())
+        last_expired(&self.rows, view, channel)
     }
 
     /// Resolves `from` to a sequence number, in a channel whose newest event is `last`.
@@ -191,6 +191,11 @@ pub(crate) fn erase(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<R
 pub(crate) fn expire(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
     Some(((rows.hash(&expired_key(&channel)), sequence), removed(rows, &channel, sequence)))
+}
+
+/// Returns the sequence number of the newest expired event, or 0 if there is none.
+pub(super) fn last_expired(rows: &Rows, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
+    Ok(rows.erased(view, &expired_key(channel))?.unwrap_or_default())
 }
 
 /// Returns the changes that remove an event from the index.

@@ -95,6 +95,7 @@ impl Retention {
             let report = |failure: Option<String>| warn(jump.clone().or(failure).filter(|_| is_on));
             report(failure.clone());
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
+            let mut least = POLL_INTERVAL;
             if is_due && is_on {
                 let swept = tokio::select! {
                     swept = self.sweep(settings, is_pruning, now) => swept,
@@ -107,6 +108,7 @@ impl Retention {
                     }
                     Err(error) => {
                         tracing::warn!(%error, "retention sweep failed; retrying");
+                        least = RETRY_DELAY;
                         Some(format!("old calls do not expire, because retention fails: {error}"))
                     }
                 };
@@ -115,12 +117,11 @@ impl Retention {
             // Pause at least as long as the sweep worked, so that callers get the disk half of the
             // time however much data has to be rescanned.
             let worked = started.elapsed().saturating_sub(mem::take(&mut self.waited));
-            let least = if failure.is_some() && is_on { RETRY_DELAY } else { POLL_INTERVAL };
             sleep(least.max(worked)).await;
         }
     }
 
-    /// Returns a warning if damage has kept some messages from expiring.
+    /// Returns a warning if damage or a consumer group has kept some messages from expiring.
     async fn sweep(
         &mut self,
         settings: RetentionSettings,
@@ -149,6 +150,7 @@ impl Retention {
         let warning = sweep.lost_write().map(|damage| {
             format!("old values and events do not expire, because {damage}; {REPAIR_ADVICE}")
         });
+        let warning = warning.or_else(|| sweep.backlogs.warning());
         self.run_blocking(move |journal| {
             sweep.space.swept.into_iter().for_each(|first| journal.set_swept(first));
             Ok(())
@@ -158,17 +160,13 @@ impl Retention {
     }
 
     async fn expire(&mut self, due: Due) -> Result<(), RetentionError> {
-        let Due { expiry, mut rows, files, events } = due;
+        let Due { expiry, mut rows, files } = due;
         let pieces: Vec<u64> = expiry.pieces.iter().cloned().flatten().collect();
         if pieces.is_empty() && files.is_empty() {
             return Ok(());
         }
         let locked = self.lock_records().await?;
         if !pieces.is_empty() {
-            let state_rows = self.state.rows().clone();
-            let losses = self
-                .run_blocking(move |_| events.losses(&state_rows).map_err(RetentionError::Index))
-                .await?;
             rows.extend(Rows::replay_expiry(&expiry));
             let note = Draft::note(EntryType::EXPIRED, expiry.to_string().as_bytes());
             let note = note.map_err(|_crypto| JournalError::Failed)?;
@@ -178,7 +176,6 @@ impl Retention {
             // covers the note. On a full disk, none is written.
             let _late = timeout(self.checkpoint_timeout, self.log.beyond(noted)).await;
             tracing::info!(entries = pieces.len(), noted, "messages expired");
-            losses.iter().for_each(|loss| loss.warn());
         }
         let index = Arc::clone(self.state.rows().index());
         self.run_blocking(move |journal| {

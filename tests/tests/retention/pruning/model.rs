@@ -17,6 +17,8 @@ async fn a_rebuilt_index_has_the_same_rows() {
             for _ in 0..30 {
                 step(&scene, &mut random);
             }
+            // After an erasure of the newest event, only a rebuilt index has a row that names the one before.
+            scene.says("pub ~orders order");
             scene.add_entries(256);
             scene.prune_at(8 * round).await;
             let live = scene.index();

@@ -1,15 +1,13 @@
 //! Events that retention removed before a group had finished them.
+//!
+//! Retention waits for groups, so this needs an unlisted group, a seek during a sweep, or an older release.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-
-use cmtp_codec::journal::Record;
 
 use crate::builtin::events::groups::progress::{
     Counts, Expired, GroupEffect, GroupId, Progress, SKIPPED, WAITING, run_start,
 };
-use crate::builtin::events::publication::published;
-use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::order::View;
 
@@ -95,57 +93,5 @@ impl ExpiredRuns {
     fn contains(&self, event: u64) -> bool {
         let next = self.events.partition_point(|run| *run.end() < event);
         self.events.get(next).is_some_and(|run| run.contains(&event))
-    }
-}
-
-/// The events that a retention sweep is about to remove, by channel.
-#[derive(Default)]
-pub(crate) struct Expiring(HashMap<String, RangeInclusive<u64>>);
-
-/// The events that one group loses in a sweep.
-pub(crate) struct Loss {
-    group: GroupId,
-    expired: Expired,
-}
-
-impl Expiring {
-    /// Adds an event. The events of a channel must be added in order.
-    pub(crate) fn add(&mut self, piece: &Record) {
-        let Some((channel, sequence, _)) = published(piece) else { return };
-        let events = self.0.entry(channel).or_insert(sequence..=sequence);
-        *events = *events.start()..=sequence;
-    }
-
-    /// Returns the groups that have not finished all of these events. Call it before the expiry is
-    /// applied to the index.
-    pub(crate) fn losses(&self, rows: &Rows) -> Result<Vec<Loss>, Refusal> {
-        let (view, mut losses) = (View::durable(rows.index()), Vec::new());
-        for (channel, events) in &self.0 {
-            for group in GroupId::page(rows, channel, None, usize::MAX)? {
-                let progress = group.progress(&view, *events.end())?;
-                let mut expired_runs = ExpiredRuns::find(&group, &view, &progress, *events.end())?;
-                // An earlier sweep has reported the older ones.
-                expired_runs.events.retain(|run| run.end() >= events.start());
-                if let Some(run) = expired_runs.events.first_mut() {
-                    *run = *run.start().max(events.start())..=*run.end();
-                }
-                losses.extend(expired_runs.summary().map(|expired| Loss { group, expired }));
-            }
-        }
-        Ok(losses)
-    }
-}
-
-impl Loss {
-    pub(crate) fn warn(&self) {
-        let Self { group, expired: Expired { count, first, last } } = self;
-        tracing::warn!(
-            channel = group.channel,
-            group = group.name,
-            count,
-            first,
-            last,
-            "events expired before a group finished them; add members, raise retention.age, or remove the group"
-        );
     }
 }

@@ -44,6 +44,7 @@ pub(super) struct Sweep {
     due: Due,
     pub(super) space: Space,
     damage: Damage,
+    pub(super) backlogs: groups::Backlogs,
 }
 
 /// [RET-7] The messages that damage keeps from expiring.
@@ -67,8 +68,6 @@ pub(super) struct Due {
     pub(super) rows: Vec<Row>,
     /// Files that are worth compacting.
     pub(super) files: Vec<u64>,
-    /// The events among the expiring messages.
-    pub(super) events: groups::Expiring,
 }
 
 impl Sweep {
@@ -93,6 +92,7 @@ impl Sweep {
             due,
             space,
             damage,
+            backlogs: groups::Backlogs::default(),
         }
     }
 
@@ -243,8 +243,10 @@ impl Sweep {
             return Ok(false);
         }
         if let Some(((channel, sequence), rows)) = store::expire(self.state.rows(), piece) {
+            if self.backlogs.keeps(self.state.rows(), piece).map_err(RetentionError::Index)? {
+                return Ok(false);
+            }
             self.last.insert(channel, sequence);
-            self.due.events.add(piece);
             self.due.rows.extend(rows);
             return Ok(true);
         }
