@@ -138,10 +138,13 @@ impl ContentSearch<'_> {
         if kind.starts_with("application/grpc-web-text") || has_transfer_encoding(bytes) {
             return Some(SearchGap::TransferEncoding);
         }
-        let has_no_text = MEDIA.iter().any(|it| kind.starts_with(it)) && !kind.ends_with("+xml");
+        let is_media = MEDIA.iter().any(|it| kind.starts_with(it)) && !kind.ends_with("+xml");
+        if is_media && !bytes.is_empty() {
+            return Some(SearchGap::Media);
+        }
         let has_plain_strings =
             at.has_plain_strings || PLAIN_STRINGS.iter().any(|it| kind.ends_with(it));
-        if has_no_text || has_plain_strings || body.text().is_some() {
+        if kind.starts_with("font/") || has_plain_strings || body.text().is_some() {
             return None;
         }
         if bytes.contains(&0) {
@@ -187,8 +190,8 @@ const DECODER_COST: usize = 4096;
 const CODED_FILES: [(&[u8], &str); 2] = [(b"\x1f\x8b\x08", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd")];
 /// PDF, ZIP with the office formats, xz and 7-Zip.
 const PACKED_FILES: [&[u8]; 4] = [b"%PDF-", b"PK\x03\x04", b"\xfd7zXZ", b"7z\xbc\xaf"];
-/// The starts of the media types that no search for text could read.
-const MEDIA: [&str; 4] = ["image/", "audio/", "video/", "font/"];
+/// The starts of the media types that may show or speak a text without containing its bytes.
+const MEDIA: [&str; 3] = ["image/", "audio/", "video/"];
 /// The ends of the binary media types whose strings are plain UTF-8.
 const PLAIN_STRINGS: [&str; 5] = ["protobuf", "/proto", "msgpack", "cbor", "/wasm"];
 /// The ends of the media types that are text, other than `text/*`.

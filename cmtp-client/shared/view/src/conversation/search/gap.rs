@@ -15,6 +15,8 @@ pub enum SearchGap {
     Body(TextGap),
     /// A body has a file that compresses its own text.
     PackedFile,
+    /// A body has an image or a recording, of which only the metadata was searched.
+    Media,
     /// A body is neither text nor of a format whose strings can be searched.
     Binary,
     /// A body is text, but not in UTF-8 and without the name of its charset.
@@ -54,6 +56,7 @@ impl fmt::Display for SearchGap {
             Self::Withheld => "a body, query or header was not recorded, or only its hash",
             Self::Body(gap) => return write!(f, "a body was not fully read, because {gap}"),
             Self::PackedFile => "a body has a PDF, ZIP or other compressed file",
+            Self::Media => "a body has an image, audio or video",
             Self::Binary => "a body has binary data of an unknown format",
             Self::UnstatedCharset => "a body is not in UTF-8, and does not state its charset",
             Self::TransferEncoding => "a body has a part in quoted-printable or Base64",

@@ -127,6 +127,7 @@ fn a_body_is_found_or_is_a_gap_unless_its_format_hides_no_text() {
     const ABSENT: (usize, Option<SearchGap>) = (0, None);
     const BINARY: (usize, Option<SearchGap>) = (0, Some(SearchGap::Binary));
     const ENCODED: (usize, Option<SearchGap>) = (0, Some(SearchGap::TransferEncoding));
+    const MEDIA: (usize, Option<SearchGap>) = (0, Some(SearchGap::Media));
     const FORM: &str = "multipart/form-data; boundary=b";
     const PNG: &[u8] = b"\x89PNG\r\n\x1a\n\0\0";
     let part = |head: &str, content: &[u8]| {
@@ -155,13 +156,19 @@ fn a_body_is_found_or_is_a_gap_unless_its_format_hides_no_text() {
         (FORM, &part("name: a", &utf16), BINARY),
         (FORM, &part("Content-Transfer-Encoding: BASE64", b"TcO8bGxlcg=="), ENCODED),
         (FORM, &part("Content-Transfer-Encoding: binary", b"other"), ABSENT),
-        (FORM, &part("Content-Type: image/png", PNG), ABSENT),
+        (FORM, &part("Content-Type: image/png", PNG), MEDIA),
         ("application/grpc-web+proto", &messages("Müller"), FOUND),
         ("application/connect+json", &messages(ESCAPED), FOUND),
         ("application/connect+proto", &messages("other"), ABSENT),
         ("application/grpc", &messages("other"), ABSENT),
         ("application/x-protobuf", b"\x08\xff\0", ABSENT),
-        ("image/png", PNG, ABSENT),
+        ("image/png", PNG, MEDIA),
+        ("image/png", &[PNG, "Müller".as_bytes()].concat(), FOUND),
+        ("image/x-portable-bitmap", b"P1 1 1 0", MEDIA),
+        ("audio/mpeg", b"ID3\x04\0", MEDIA),
+        ("video/mp4", b"\0\0\0\x18ftyp", MEDIA),
+        ("image/svg+xml", b"<svg/>", ABSENT),
+        ("font/woff2", b"wOF2\0\x01", ABSENT),
         ("application/octet-stream", "Möller".as_bytes(), ABSENT),
     ];
     for (kind, body, result) in table {
