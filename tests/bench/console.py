@@ -133,7 +133,7 @@ def measure(node: Node, calls: int) -> None:
         ("path", "--target", f"/v1/orders/{values['order']}", 2, 0),
     ]
     with node.running():
-        node.key = node.cmtpd("api-key", "add", f"support-{time.time_ns()}", "--for", "console")
+        node.key = node.cmtpd("api-key", "add", f"support-{time.time_ns()}", "--for", "console", "--group", "console")
         node.wait_for_filters()
         print_row("Peak memory before the restart", node.memory())
     with node.running():

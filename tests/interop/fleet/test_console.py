@@ -19,7 +19,7 @@ from storage import until
 class Console(Fleet):
     def setUp(self):
         super().setUp()
-        self.staff = self.run_program("cmtpd", "api-key", "add", "staff", "--file", self.folder / "console.json").stdout.strip()
+        self.staff = self.run_program("cmtpd", "api-key", "add", "staff", "--group", "console", "--file", self.folder / "console.json").stdout.strip()
 
     def add_node(self):
         node = super().add_node()

@@ -74,7 +74,7 @@ class Withholding(Scene):
         self.node.start(RUST_LOG="debug", OTEL_EXPORTER_OTLP_ENDPOINT=self.collector.url)
         self.pin = self.node.did
         self.staff_name = f"staff-{secrets.token_hex(8)}"
-        self.staff = self.node.cmtpd("api-key", "add", self.staff_name, "--for", "console").stdout.strip()
+        self.staff = self.node.cmtpd("api-key", "add", self.staff_name, "--for", "console", "--group", "console").stdout.strip()
 
     def send(self, host, path, body=None, headers=None):
         """A body that is a list is sent in chunks. A response that is cut has the status None."""

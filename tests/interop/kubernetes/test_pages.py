@@ -97,7 +97,7 @@ class Pages(Release):
         self.start_storage()
         fleet = shell.value("cmtpd fleet init fleet.key")
         key, other = (shell.value(f"cmtpd api-key add {name} --file orders.json") for name in ("acme", "globex"))
-        shell.type(f"FLEET={fleet} && cmtpd api-key add admin --file console.json")
+        shell.type(f"FLEET={fleet} && cmtpd api-key add admin --file console.json --group console")
         shell.write("values.yaml", FLEET.replace("fleet:z6Mk…", fleet).replace("replicas: 3", "replicas: 4"))
         shell.write("fleet.toml", f'archive.url = "s3://evidence/prod"\nfleet.id = "{fleet}"')
         shell.run("guides/scaling.md", "api-fleet")

@@ -282,7 +282,7 @@ const scenarios = {
     const call = await scene.call(acme, "GET", "/v1/orders/7");
     await scene.call(acme, "GET", "/v1/orders/8");
     scene.cmtpd("policy", "allow", "console/orders/my", "--group", "api_key/orders");
-    const namesake = scene.cmtpd("api-key", "add", "other", "--for", "console");
+    const namesake = scene.cmtpd("api-key", "add", "other", "--for", "console", "--group", "console");
     const look = (key, path) => fetch(home + path, { headers: { authorization: `Bearer ${key}` } }).then(it => it.text());
     const { calls: [{ name }], cursor } = JSON.parse(await look(namesake, "orders/calls?limit=1"));
     for (let page = 0; page < 3; page++) await look(namesake, `orders/calls?limit=1&cursor=${cursor}`);

@@ -65,7 +65,11 @@ fn every_output_has_the_same_facts_about_each_ending() {
     fs::write(shop.node.data().join("policies/denied.cedar"), forbid).unwrap();
     shop.node.kill();
     shop.node.restart();
-    let desk = shop.node.cmtpd(&["api-key", "add", "desk", "--for", "console"]).succeeded().out();
+    let desk = shop
+        .node
+        .cmtpd(&["api-key", "add", "desk", "--for", "console", "--group", "console"])
+        .succeeded()
+        .out();
     let get = |path: &str, headers: &[(&str, &str)]| {
         let call = Call::new(&format!("GET {path}")).headers(headers);
         until(path, || call.try_to(&address).ok().filter(|it| it.status() == 200))

@@ -66,7 +66,7 @@ fn read_when_ready(data: &Path, file: &Path) -> anyhow::Result<String> {
             _ if Instant::now() < deadline => sleep(Duration::from_millis(50)),
             _ if is_running => bail!(
                 "the node in {} has no console on a loopback address. If its console has a host name, log in \
-                 there with a key from `cmtpd api-key add NAME --for console`; otherwise see its log, or restart it with --console",
+                 there with a key from `cmtpd api-key add NAME --for console --group GROUP`; otherwise see its log, or restart it with --console",
                 data.display()
             ),
             _ => bail!(

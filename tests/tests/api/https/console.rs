@@ -42,7 +42,8 @@ impl Console {
 
     fn with_data(more: &str, data: Option<&Path>) -> Self {
         let public = Public::with_config(&format!("console = \"{HOST}\"\n{CONFIG}{more}"), data);
-        let admin = add_key(&public.scene.node, &["admin", "--for", "console"]);
+        let admin =
+            add_key(&public.scene.node, &["admin", "--for", "console", "--group", "console"]);
         Self { public, admin }
     }
 

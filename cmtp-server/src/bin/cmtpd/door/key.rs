@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use cmtp_client::printable;
 use cmtp_client::program::table;
 use cmtp_codec::http::DoorUser;
 use cmtp_server::{ApiKey, ApiKeyError, ApiKeyFault};
+use cmtp_spec::binding;
 use serde_json::{Value, json};
 
 use crate::amounts;
@@ -40,6 +42,9 @@ enum Command {
     /// Policies see the user Persona::"api_key/NAME", in Group::"api_key/GROUP" for each group. When
     /// the node or a door first serves an API, it creates a policy that gives access to the group with
     /// the API's name. That is a key's default group.
+    ///
+    /// A key for the console needs --group. The group `console` sees the calls to all HTTP APIs of the
+    /// HTTPS listener, and any other group sees only what a policy permits.
     ///
     ///   cmtpd api-key add billing --for orders
     ///   cmtpd api-key add dashboard --for orders --group readers
@@ -125,7 +130,12 @@ impl Key {
             Command::Add { name, group, next, expires, store, output } => {
                 let store = store.open(local(&name), StateArgs::open_known)?;
                 let mut groups = local_groups(&group);
-                if groups.is_empty() {
+                if groups.is_empty() && !next {
+                    ensure!(
+                        store.api.as_str() != binding::CONSOLE_API,
+                        "a key for the console needs --group; pass --group console to show it the calls to all HTTP APIs, \
+                         or pass another group and run `cmtpd policy allow console/API --group api_key/GROUP`"
+                    );
                     groups.insert(store.api.to_string());
                 }
                 let (key, secret) = store.change_or_create(|keys| match (next, expires) {

@@ -231,7 +231,7 @@ impl Serving {
         }
         if let Some(url) = https.console_url(config, address.port()) {
             note(format_args!("serving the console on {url}"));
-            note("  create a key for it: cmtpd api-key add NAME --for console");
+            note("  create a key for it: cmtpd api-key add NAME --for console --group GROUP");
         }
         Ok(())
     }

@@ -114,6 +114,25 @@ fn a_name_that_the_console_has_too_needs_its_api() {
 }
 
 #[test]
+fn a_key_for_the_console_has_no_default_group() {
+    let console = Console::new("");
+    let node = &console.scene.node;
+    let file = console.scene.home.file("console.json").display().to_string();
+    for place in [["--for", "console"], ["--file", file.as_str()]] {
+        let add = [&["api-key", "add", "clerk"][..], &place[..]].concat();
+        let error = node.cmtpd(&add).exited(1).err();
+        assert!(error.contains("needs --group"), "{error}");
+    }
+    for (group, status) in [("desk", 403), ("console", 200)] {
+        let first = add_key(node, &[group, "--for", "console", "--group", group]);
+        let second = add_key(node, &[group, "--for", "console", "--next"]);
+        for key in [first, second] {
+            assert_eq!(console.get_as(&key, "/shop/calls").status(), status, "{group}");
+        }
+    }
+}
+
+#[test]
 fn only_a_permit_that_names_the_console_shows_calls() {
     // [LOK-2] [LOK-3] [LOK-4]
     let console = Console::new("");

@@ -99,7 +99,7 @@ fn an_expired_call_is_in_no_summary_even_after_a_crash() {
     let config = format!("console = \"{HOST}\"\n{config}{SMALL_SEGMENTS}{retention}");
     let mut node = clock.start(data.path(), &config).unwrap();
     let key = add_key(&node, &["ada"]);
-    let admin = add_key(&node, &["admin", "--for", "console"]);
+    let admin = add_key(&node, &["admin", "--for", "console", "--group", "console"]);
     let send = |call: Call| call.try_to(&format!("127.0.0.1:{port}")).unwrap();
     let link = send(with(&key, "GET /expires")).header("cmtp-proof").to_owned();
     clock.set("+29d");
@@ -179,7 +179,7 @@ fn an_erasure_keeps_the_looks_of_a_namesake() {
     // [LOK-9]
     let console = Console::new("");
     let node = &console.scene.node;
-    let staff = add_key(node, &["zoe", "--for", "console"]);
+    let staff = add_key(node, &["zoe", "--for", "console", "--group", "console"]);
     let customer = add_key(node, &["zoe", "--for", "shop"]);
     let erase = |more: &[&str]| {
         node.cmtpd(&[&["erase", "--user", "api_key/zoe", "--forget", "--yes"], more].concat())

@@ -59,7 +59,7 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
     let config = CONFIG.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
     let mut node = clock.start(&data, &format!("console = \"{HOST}\"\n{config}")).unwrap();
     let key = add_key(&node, &["ada"]);
-    let admin = add_key(&node, &["admin", "--for", "console"]);
+    let admin = add_key(&node, &["admin", "--for", "console", "--group", "console"]);
     let send = |call: Call| call.try_to(&format!("127.0.0.1:{port}")).unwrap();
     let file = home.file("call.cmtp").display().to_string();
     let data = data.display().to_string();

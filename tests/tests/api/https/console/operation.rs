@@ -76,7 +76,7 @@ fn a_reload_adds_the_console_and_keys_still_default_to_the_api() {
     let key = node.cmtpd(&["api-key", "add", "billing"]).succeeded().out();
     assert_eq!(public.send(&with(key.trim(), "GET /")).status(), 200);
     assert_eq!(public.send(&request(key.trim(), "/shop/calls")).status(), 403);
-    let admin = add_key(node, &["admin", "--for", "console"]);
+    let admin = add_key(node, &["admin", "--for", "console", "--group", "console"]);
     assert!(public.send(&request(&admin, "/shop/calls")).text().contains("api_key/billing"));
 }
 
@@ -110,7 +110,10 @@ fn the_leader_serves_the_console_with_the_same_keys_and_cursors() {
         until("a member serves", || addresses.keys().copied().find(is_ready))
     };
     let first = serving(0);
-    let admin = succeeds(&cluster[first], &["api-key", "add", "admin", "--for", "console"]);
+    let admin = succeeds(
+        &cluster[first],
+        &["api-key", "add", "admin", "--for", "console", "--group", "console"],
+    );
     let get = |id: u64, path: &str| send(id, &request(admin.trim(), path));
     let json = |id: u64, path: &str| full_page(path, |path| get(id, path));
     for line in ["GET /older", "GET /newer"] {

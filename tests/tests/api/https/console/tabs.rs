@@ -70,7 +70,10 @@ fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
         }
     };
     check(&local.log_in(node), &tabs);
-    check(&add_key(node, &["admin", "--for", "console"]), &["shop", "console"]);
+    check(
+        &add_key(node, &["admin", "--for", "console", "--group", "console"]),
+        &["shop", "console"],
+    );
 
     let clerk = add_key(node, &["clerk", "--for", "console", "--group", "desk"]);
     for (resource, expected) in [
@@ -108,12 +111,13 @@ fn a_key_for_the_console_needs_its_name_only_without_https() {
     let local = Local::new();
     let node = Node::start(&local.setting());
     assert!(node.cmtpd(&["api-key", "add", "ada"]).exited(1).err().contains("pass --for console"));
-    add_key(&node, &["ada", "--for", "console"]);
+    add_key(&node, &["ada", "--for", "console", "--group", "console"]);
 
     let local = Local::new();
     let node =
         Node::start(&format!("{}[https]\nlisten = '127.0.0.1:0'\nplain = true", local.setting()));
-    let key = node.cmtpd(&["api-key", "add", "ada"]).succeeded().out();
+    assert!(node.cmtpd(&["api-key", "add", "ada"]).exited(1).err().contains("needs --group"));
+    let key = node.cmtpd(&["api-key", "add", "ada", "--group", "console"]).succeeded().out();
     assert_eq!(local.get(key.trim(), "/console/calls").status(), 200);
 }
 
@@ -185,7 +189,7 @@ async fn without_https_one_tab_has_every_target_but_no_handshake() {
     }
 
     assert!(node.cmtpd(&["api-key", "add", "admin"]).exited(1).err().contains("--for console"));
-    let key = add_key(node, &["admin", "--for", "console"]);
+    let key = add_key(node, &["admin", "--for", "console", "--group", "console"]);
     assert!(local.list(&key, "/session", "apis").is_empty());
     assert!(local.get(&key, "/_other/calls").text().contains("policy allow console/_other"));
     node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/admin"]).succeeded();
@@ -237,7 +241,7 @@ fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     let public = Public::with_config(&format!("{}{route}{CONFIG}", local.setting()), None);
     let node = &public.scene.node;
     let home = &public.scene.home;
-    let clerk = add_key(node, &["clerk", "--for", "console"]);
+    let clerk = add_key(node, &["clerk", "--for", "console", "--group", "console"]);
     node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/clerk"]).succeeded();
     public.link(&public.call("GET /orders/7"));
     let token = node.grant(&home.did, &["--read", "0xS:**"]);
@@ -283,7 +287,7 @@ fn a_removed_api_that_had_no_host_name_gets_a_tab_from_a_permit() {
     home.cmtp(["call", &node.url("0xS:inner:a"), "--token", &token]).succeeded();
     public.reload(|config| config.replace("api = \"inner\"", "api = \"renamed\""));
     let owner = local.log_in(node);
-    let clerk = add_key(node, &["clerk", "--for", "console"]);
+    let clerk = add_key(node, &["clerk", "--for", "console", "--group", "console"]);
     let count = |viewer: &str, tab: &str| {
         local.list(viewer, &format!("/{tab}/calls?caller={}", home.did), "calls").len()
     };

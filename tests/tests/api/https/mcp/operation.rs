@@ -134,7 +134,7 @@ fn tool_calls_are_listed_read_and_erased_by_their_path() {
     let shown = way.scene.home.cmtp(["audit", "show", node.data().to_str().unwrap(), found.id()]);
     assert_has(&shown.out(), &readable);
 
-    let admin = add_key(node, &["admin", "--for", "console"]);
+    let admin = add_key(node, &["admin", "--for", "console", "--group", "console"]);
     let console = |path: &str, accept: &str| {
         let headers = [("host", "console.test"), ("accept", accept)];
         tools.public.send(&with(&admin, &format!("GET /shop/{path}")).headers(&headers))

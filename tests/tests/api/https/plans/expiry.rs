@@ -44,7 +44,8 @@ fn every_idle_call_of_a_key_ends_with_its_expiry() {
     let node = &public.scene.node;
     let address = &public.door.address;
     let key = add_key(node, &["acme", "--expires", "10s"]);
-    let staff = add_key(node, &["desk", "--for", "console", "--expires", "10s"]);
+    let staff =
+        add_key(node, &["desk", "--for", "console", "--group", "console", "--expires", "10s"]);
     let streams = ["GET /events", "POST /events"].map(|line| public.stream(with(&key, line)));
     let poll = with(&key, "GET /poll").header(HOLD, "1").send(address).unwrap();
     let polled = public.scene.upstream.held();
