@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
-use std::io;
 use std::path::PathBuf;
+use std::{io, iter};
 
 use cmtp_journal::Cause;
 use cmtp_journal::files::{self, ENTRIES, FileKind};
@@ -53,7 +53,7 @@ fn missing_segments(repair: &Repair, survey: &Survey) -> io::Result<BTreeSet<u64
         named.extend(file?.file_name().to_str().and_then(files::id_in));
     }
     let gaps = survey.damaged.iter().filter(|it| matches!(it.cause, Cause::Missing(_)));
-    let gaps = gaps.map(|it| it.entries.start..it.first).chain([survey.entries..*logged]);
+    let gaps = gaps.map(|it| it.entries.start..it.first).chain(iter::once(survey.entries..*logged));
     let mut missing = BTreeSet::new();
     for gap in gaps.filter(|it| !it.is_empty()) {
         // A segment keeps its name if any of its files remains. An erasure would miss the keys in a leftover.
