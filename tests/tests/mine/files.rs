@@ -93,6 +93,24 @@ fn a_replaced_file_stops_the_miner_however_much_has_changed() {
 }
 
 #[test]
+fn lines_between_a_copy_and_its_truncation_do_not_stop_the_miner() {
+    let scene = Scene::new(&lines(1..=2));
+    scene.drain();
+    fs::copy(&scene.queue, scene.rotated(".1")).unwrap();
+    append(&scene.queue, &lines(3..=3));
+    scene.drain();
+    fs::write(&scene.queue, lines(4..=4)).unwrap();
+    scene.drain();
+    assert_eq!(scene.mined(), "1 2 3 4");
+    // The copy explains only that one truncation.
+    append(&scene.queue, &lines(5..=7));
+    scene.drain();
+    fs::write(&scene.queue, lines(8..=8)).unwrap();
+    let (code, said) = scene.run(&[]);
+    assert!(code == Some(1) && said.contains("emptied or replaced after line 4"), "{said}");
+}
+
+#[test]
 fn every_path_to_a_file_shares_its_position() {
     let scene = Scene::new(&lines(1..=2));
     scene.drain();

@@ -104,6 +104,13 @@ impl Samples {
         Ok(is_same)
     }
 
+    /// Returns whether `file` has records, and begins like the sampled file.
+    pub(super) fn continue_from(&self, file: &File) -> io::Result<bool> {
+        let mut first = Self::of(file, file.metadata()?.len())?.0;
+        first.truncate(SAMPLES);
+        Ok(!first.is_empty() && self.0.starts_with(&first))
+    }
+
     /// Samples the first `length` bytes of a file.
     pub(super) fn of(file: &File, length: u64) -> io::Result<Self> {
         let mut samples = Self::default();

@@ -230,14 +230,20 @@ impl FileTail<'_> {
         )))
     }
 
-    /// Returns whether there has been a rotation since the last write to the current file.
+    /// Returns whether there has been a rotation of the current file.
     fn was_rotated(&self) -> io::Result<bool> {
-        for file in Rotated::list(self.path)?.iter().filter(|it| it.has_usual_name()) {
+        let mut files = Rotated::list(self.path)?;
+        files.retain(Rotated::has_usual_name);
+        for file in &files {
             if self.state.history.shows_rotation(file)? {
                 return Ok(true);
             }
         }
-        Ok(false)
+        // With `copytruncate`, the miner may have read lines that were appended after the copy was made.
+        match files.last().filter(|it| !it.is_compressed && it.stamp.length < self.position.at) {
+            Some(copy) => self.state.samples.continue_from(&copy.open()?),
+            None => Ok(false),
+        }
     }
 }
 
