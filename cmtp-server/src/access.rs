@@ -24,7 +24,7 @@ pub(crate) mod user_calls;
 
 use std::sync::{Arc, LazyLock};
 
-use cmtp_codec::Fqmn;
+use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_policy::{Decider, GrantedBy, Subject};
 
 use crate::access::peers::Peers;
@@ -66,6 +66,13 @@ impl Iam {
     /// Returns the token's holder as a caller to be evaluated by `policies`.
     pub(crate) fn policy_caller(&self, token: &Token, policies: &Arc<Decider>) -> PolicyCaller {
         policy_caller(&self.sessions, token, policies)
+    }
+
+    /// Like [`PolicyCaller::is_guest`], for all sessions of a persona that presents no token.
+    pub(crate) fn is_guest(&self, persona: &PublicKey) -> bool {
+        !self.policies.get().policies().has_permit_for(persona)
+            && self.sessions.with_team(|team| team.groups(persona).is_none_or(|it| it.is_empty()))
+            && self.sessions.list(persona).iter().all(|(_, grant)| grant.subject == *EMPTY_SUBJECT)
     }
 
     /// Returns whether the token's scope and the current policies permit all of `targets`.

@@ -229,7 +229,7 @@ impl Pipeline {
         {
             screened.unrecorded = Some(refusal);
         }
-        let payer = screened.payer.as_deref().unwrap_or(&credentials.payer);
+        let payer = screened.payer.as_deref().unwrap_or(credentials.payer_of(admission.is_limited));
         screened.unrecorded =
             screened.unrecorded.or_else(|| self.over_quota(live, payer, &admission, now));
         Verdict::Request { admission, screened }
@@ -268,10 +268,16 @@ impl Pipeline {
         }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
-        let payer = match &mut verdict {
-            Verdict::Request { screened, .. } => screened.payer.take(),
-            Verdict::Handshake { .. } => None,
+        let (user_payer, is_limited) = match &mut verdict {
+            Verdict::Request { admission, screened } => {
+                (screened.payer.take(), admission.is_limited)
+            }
+            Verdict::Handshake { target: SessionTarget::Renew, checked: Ok(()) } => {
+                (None, self.iam.is_guest(&origin.actor))
+            }
+            Verdict::Handshake { .. } => (None, false),
         };
+        let payer = user_payer.as_deref().unwrap_or(credentials.payer_of(is_limited));
         let mut exchange = Exchange {
             pipeline: self,
             live,
@@ -285,7 +291,7 @@ impl Pipeline {
             has_dispatched: false,
             record: AccessRecord::default(),
             response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin)
-                .paid_by(payer.as_deref()),
+                .paid_by(payer),
         };
         match verdict {
             Verdict::Handshake { target, checked } => {
@@ -353,7 +359,10 @@ impl Pipeline {
         let is_exempt = admission.outcome.as_ref().is_ok_and(|admitted| {
             let Some(route) = live.routes.find(&admitted.target) else { return false };
             if admitted.target.is_write() {
-                return route.has_role(Role::Repeatable);
+                // [JRN-27] A guest's revocation counts as a statement, or it could be repeated without end.
+                return route.has_role(Role::Repeatable)
+                    && (!admission.is_limited
+                        || self.unauthenticated.addresses.take_statement(payer.address(), now));
             }
             // [NKY-15] The operator can always read the node's status.
             route.has_role(Role::Operator) && self.iam.keys.is_operator(&admitted.caller)

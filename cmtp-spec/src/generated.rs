@@ -705,6 +705,18 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const ADDRESS_JOURNAL_MAX: u64 = 1_099_511_627_776;
+    /// Maximum size of the body of a guest's request.
+    ///
+    /// Unit: bytes.
+    pub const GUEST_BODY_MAX: u64 = 65_536;
+    /// Maximum that all guests together add to the journal per day before `guest-address-max` applies; about 20,000 small calls.
+    ///
+    /// Unit: bytes.
+    pub const GUEST_JOURNAL_MAX: u64 = 33_554_432;
+    /// Maximum that the guests at one address may add to the journal per day once `guest-journal-max` is used up; about 600 small calls.
+    ///
+    /// Unit: bytes.
+    pub const GUEST_ADDRESS_MAX: u64 = 1_048_576;
     /// Time that a stopping node waits for requests in flight; the same as `service-deadline`.
     ///
     /// Unit: seconds.

@@ -75,6 +75,9 @@ def measure(builds: Path, seconds: float, rounds: int, folder: Path, stack: Exit
     cert, key = folder / "certificate.pem", folder / "key.pem"
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
     run("openssl", *request.split(), "-out", cert, "-keyout", key)
+    # The default policy `everybody` has a quota that the load would exceed.
+    (folder / "data/policies").mkdir(parents=True)
+    (folder / "data/policies/all.cedar").write_text("permit (principal, action, resource);")
     node = start(stack, builds / "cmtpd", "serve", "--listen", "127.0.0.1:0", "--data", folder / "data")
     echo = start(stack, builds / "cmtp-bench", "serve", "grpc", "--keys", folder)
     words, address = read_line(node).split(), read_line(echo).strip().replace("127.0.0.1", "localhost")

@@ -83,6 +83,14 @@ impl PolicyCaller {
         }
     }
 
+    /// [JRN-27] Whether the node knows nothing of the caller but a key, which anyone can create.
+    pub(crate) fn is_guest(&self) -> bool {
+        self.granted == GrantedBy::Session
+            && self.peer.is_none()
+            && *self.subject == Subject::default()
+            && !self.policies.policies().has_permit_for(&self.principal)
+    }
+
     /// [DOR-3] Whether the caller is admitted to `target` as a shared door.
     pub(crate) fn is_door(&self, target: &Fqmn) -> bool {
         let policies = self.policies.policies();

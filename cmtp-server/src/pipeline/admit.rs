@@ -47,6 +47,8 @@ pub(crate) struct Admission {
     pub(crate) outcome: Result<Arc<Admitted>, Refusal>,
     /// Whether a token was accepted. Without one, nothing is logged and no R0 is issued.
     pub(crate) token_accepted: bool,
+    /// [JRN-27] Whether the limits for guests apply.
+    pub(super) is_limited: bool,
     pub(super) derived: Derived,
     token_digest: Digest,
     policies: Arc<Decider>,
@@ -99,6 +101,7 @@ impl Admission {
             Err(reason) => Self {
                 outcome: Err(reject_token(unauthenticated, reason)),
                 token_accepted: false,
+                is_limited: false,
                 token_digest,
                 policies,
                 denied: None,
@@ -108,13 +111,19 @@ impl Admission {
             },
             Ok(token) => {
                 let presented = Presentation { credentials, token_digest };
-                let (outcome, denied) = match admit(iam, presented, token, &policies, origin, now) {
+                let (outcome, denied) = match admit(iam, presented, &token, &policies, origin, now)
+                {
                     Ok(admitted) => (Ok(admitted), None),
                     Err((refusal, denied)) => (Err(refusal), denied),
+                };
+                let is_limited = match &outcome {
+                    Ok(admitted) => admitted.is_limited,
+                    Err(_) => iam.policy_caller(&token, &policies).is_guest(),
                 };
                 Self {
                     outcome,
                     token_accepted: true,
+                    is_limited,
                     token_digest,
                     policies,
                     denied,
@@ -309,7 +318,7 @@ type NotAdmitted = (Refusal, Option<Box<PolicyDenial>>);
 fn admit(
     iam: &Iam,
     presented: Presentation<'_>,
-    token: Arc<Token>,
+    token: &Arc<Token>,
     policies: &Arc<Decider>,
     origin: &Layer,
     now: u64,
@@ -321,7 +330,7 @@ fn admit(
     let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
     let last = presented.credentials.last_admitted();
     let last = last.filter(|it| it.policy_caller.is_current(policies, iam.sessions.team_version()));
-    let admitted = match last.filter(|last| last.matches(&token, text)) {
+    let admitted = match last.filter(|last| last.matches(token, text)) {
         Some(last) => {
             check_signed(&last.target, origin).map_err(plain)?;
             last
@@ -331,10 +340,10 @@ fn admit(
             check_signed(&target, origin).map_err(plain)?;
             // [ADM-7] A target that no pattern covers MUST be rejected with status 403.
             let pattern =
-                covering(&token, &target).ok_or_else(|| plain(not_covered(&token, &target)))?;
-            let policy_caller = iam.policy_caller(&token, policies);
+                covering(token, &target).ok_or_else(|| plain(not_covered(token, &target)))?;
+            let policy_caller = iam.policy_caller(token, policies);
             // [POL-1] A node MUST evaluate the policies in force for each target in the scope.
-            let admitted = Arc::new(decide(presented, &token, policy_caller, target, pattern)?);
+            let admitted = Arc::new(decide(presented, token, policy_caller, target, pattern)?);
             presented.credentials.set_last_admitted(&admitted);
             admitted
         }
@@ -366,8 +375,10 @@ fn decide(
     // [DOR-3] The admit layer of a door MUST have the kind `door`.
     let is_door = policy_caller.is_door(&target);
     let fields = admit_fields(credentials, is_door, token_digest, policy, Some(&decided));
+    let is_open = decision.policies == [EVERYBODY] || for_every_caller(&target).is_some();
+    let is_limited = is_open && policy_caller.is_guest();
     let (caller, token) = (token.holder, Arc::clone(token));
-    Ok(Admitted { caller, target, token, policy_caller, is_door, pattern, fields })
+    Ok(Admitted { caller, target, token, policy_caller, is_door, is_limited, pattern, fields })
 }
 
 /// Rejects an unsigned request that requires a signature.
@@ -501,6 +512,8 @@ fn reject_token(unauthenticated: &Unauthenticated, reason: Reason) -> Refusal {
     }
 }
 
+/// The id of the default policy that admits every caller.
+const EVERYBODY: &str = "everybody";
 const NO_SESSION: &str =
     "no session: log in (cmtp login URL); if you have no identity, create one first (cmtp id new)";
 /// Seconds to wait before retrying a request to a node that is starting.

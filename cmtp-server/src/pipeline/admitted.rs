@@ -20,6 +20,8 @@ pub(crate) struct Admitted {
     pub(crate) policy_caller: PolicyCaller,
     /// Whether the caller is admitted as a shared door.
     pub(super) is_door: bool,
+    /// [JRN-27] Whether the caller is a guest, and the target is open to every caller by default.
+    pub(super) is_limited: bool,
     /// The pattern that covers the target.
     pub(super) pattern: String,
     /// The fields of the admit layer.

@@ -39,6 +39,8 @@ pub(crate) struct Credentials {
     pub(crate) is_in_node: bool,
     /// The account that the peer's journal entries are charged to.
     pub(crate) payer: Payer,
+    /// [JRN-27] Replaces `payer` for the limited requests of guests.
+    guest_payer: Payer,
     /// The address's usage of the shared pools.
     pub(crate) account: Arc<Account>,
     /// Maximum number of bad tokens and proofs to verify.
@@ -71,6 +73,7 @@ impl Credentials {
             peer: None,
             is_in_node: false,
             payer: Payer::new(address),
+            guest_payer: Payer::of_guest(address),
             account,
             bad_max,
             bad: AtomicU64::new(0),
@@ -116,6 +119,11 @@ impl Credentials {
         self.door.get().is_some_and(|(key, policies)| {
             policies.borrow().policies().doors().iter().any(|it| it.door == *key)
         })
+    }
+
+    /// [JRN-27] Returns the account for a request, to which the limits for guests may apply.
+    pub(super) const fn payer_of(&self, is_limited: bool) -> &Payer {
+        if is_limited { &self.guest_payer } else { &self.payer }
     }
 
     /// Returns the cached admission.

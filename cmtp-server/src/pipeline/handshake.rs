@@ -88,12 +88,13 @@ pub(crate) fn check(
     if target.has_effect() && !origin.has(LayerFlags::SIGNED) {
         return Err(SessionFault::Malformed.into());
     }
+    let payer = || credentials.payer_of(pipeline.iam.is_guest(&origin.actor));
     // [SES-4] Consents and statements cost an entry each, so `grant-burst` limits both, separately.
     let is_within_rate = match target {
         SessionTarget::Consent => addresses.take_consent(address, now),
         SessionTarget::Revoke => addresses.take_statement(address, now),
         // [JRN-21] Over the quota, a renewal counts as a consent.
-        SessionTarget::Renew if pipeline.ledger.over_quota(&credentials.payer, now).is_some() => {
+        SessionTarget::Renew if pipeline.ledger.over_quota(payer(), now).is_some() => {
             addresses.take_consent(address, now)
         }
         _ => true,

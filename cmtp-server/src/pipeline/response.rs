@@ -118,9 +118,9 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// Charges the entries to `payer`, if there is one, instead of the connection.
-    pub(super) fn paid_by(mut self, payer: Option<&'a Payer>) -> Self {
-        self.payer = payer.unwrap_or(self.payer);
+    /// Charges the entries to `payer` instead of the connection.
+    pub(super) fn paid_by(mut self, payer: &'a Payer) -> Self {
+        self.payer = payer;
         self
     }
 

@@ -70,7 +70,9 @@ impl Denials {
         let unrecorded = unrecorded.or_else(|| exposed_to_peer(live, admission, origin));
         let is_remote = admission.token_accepted && !credentials.is_in_node;
         let unrecorded = unrecorded.or_else(|| is_remote.then(|| exposed_to_door(live, origin))?);
-        let Some(user) = user else { return Screened { unrecorded, ..Screened::default() } };
+        let Some(user) = user else {
+            return Screened { unrecorded, body_limit: guest_limit(live, admission), payer: None };
+        };
         // [DOR-15] A door's requests count against the quota of their user.
         let payer = (!credentials.is_in_node)
             .then(|| Box::new(Payer::of_user(&account(credentials, origin, user), user.id())));
@@ -135,6 +137,23 @@ impl Denials {
         used.1 = used.1.saturating_add(SMALL_BODY_MAX + fields.sum::<usize>() as u64);
         used.1 <= limits::DOOR_DENIALS_MAX
     }
+}
+
+/// [JRN-27] Returns the limit for the body of a guest's request, if that is below the node's.
+fn guest_limit(live: &LiveConfig, admission: &Admission) -> Option<Box<BodyLimit>> {
+    let admitted = admission.outcome.as_ref().ok()?;
+    let max = limits::GUEST_BODY_MAX;
+    if !admitted.is_limited
+        || admitted.target.target() == binding::LOG_PROOF
+        || max >= live.body_max
+    {
+        return None;
+    }
+    let detail = format!(
+        "the body exceeds the limit of {max} bytes for callers without a permit; ask the operator \
+         for one (cmtpd policy allow) or for a token (cmtpd grant)"
+    );
+    Some(Box::new(BodyLimit { max, refusal: Refusal::new(Status::BODY_TOO_LARGE, detail) }))
 }
 
 /// [DOR-23] The HTTPS listener has credentials for each user, and for each anonymous address.

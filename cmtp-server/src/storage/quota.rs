@@ -1,4 +1,4 @@
-//! Daily quotas on the bytes that callers add to the journal, per network. `[JRN-21]`
+//! Daily quotas on the bytes that callers add to the journal, per network. `[JRN-21]` `[JRN-27]`
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -25,6 +25,8 @@ pub(crate) struct Quota {
     /// Free bytes on the journal's disk, as last measured.
     free: Arc<AtomicU64>,
     used: Mutex<HashMap<Network, Arc<Mutex<Usage>>>>,
+    /// The usage of all guests together.
+    guests: Mutex<Usage>,
     /// Time and description of the last rejection.
     last_rejection: Mutex<Option<(Instant, String)>>,
 }
@@ -36,6 +38,8 @@ pub(crate) struct Payer {
     address: IpAddr,
     /// The user of a shared door that `address` stands for.
     user: Option<String>,
+    /// Whether the quota for guests applies too.
+    is_guest: bool,
     networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
     /// The daily quota in bytes, or `u64::MAX` for the node's default.
     daily_max: AtomicU64,
@@ -44,7 +48,18 @@ pub(crate) struct Payer {
 impl Payer {
     /// Creates a payer with no cached counters.
     pub(crate) const fn new(address: IpAddr) -> Self {
-        Self { address, user: None, networks: OnceLock::new(), daily_max: AtomicU64::new(u64::MAX) }
+        Self {
+            address,
+            user: None,
+            is_guest: false,
+            networks: OnceLock::new(),
+            daily_max: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    /// Creates the payer for the limited requests of the guests at `address`.
+    pub(crate) fn of_guest(address: IpAddr) -> Self {
+        Self { is_guest: true, ..Self::new(address) }
     }
 
     /// Creates the payer for the user `id` of a shared door. No packet comes from its multicast
@@ -66,15 +81,24 @@ impl Payer {
 }
 
 /// A network's usage in its current day, which started at `since` (microseconds since 1970).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     bytes: u64,
+    /// The part of `bytes` that guests have added.
+    of_guests: u64,
     since: u64,
 }
 
 impl Quota {
     pub(crate) fn new(daily_max: u64, free_min: u64, free: Arc<AtomicU64>) -> Self {
-        Self { daily_max, free_min, free, used: Mutex::default(), last_rejection: Mutex::default() }
+        Self {
+            daily_max,
+            free_min,
+            free,
+            used: Mutex::default(),
+            guests: Mutex::default(),
+            last_rejection: Mutex::default(),
+        }
     }
 
     /// Returns the error for this payer's requests if one of its networks has used up its quota.
@@ -83,14 +107,18 @@ impl Quota {
             u64::MAX => self.daily_max,
             own => own,
         };
+        let guests_wait = if payer.is_guest { self.guests_wait(now) } else { None };
         let (detail, seconds) = match payer.networks.get() {
-            Some(networks) => {
-                self.over(networks.iter().map(|used| Some(*used.lock())), daily_max, now)
-            }
+            Some(networks) => self.over(
+                networks.iter().map(|used| Some(*used.lock())),
+                daily_max,
+                guests_wait,
+                now,
+            ),
             None => {
                 let all = self.used.lock();
                 let used = |network| all.get(&network).map(|used| *used.lock());
-                self.over(Network::of(payer.address).map(used), daily_max, now)
+                self.over(Network::of(payer.address).map(used), daily_max, guests_wait, now)
             }
         }?;
         let (name, detail) = match &payer.user {
@@ -101,12 +129,20 @@ impl Quota {
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 
+    /// Returns the seconds until the shared quota of guests is renewed, if it is used up.
+    fn guests_wait(&self, now: u64) -> Option<u64> {
+        let used = *self.guests.lock();
+        (!used.is_expired(now) && used.of_guests > limits::GUEST_JOURNAL_MAX)
+            .then(|| used.seconds_left(now))
+    }
+
     /// Finds the first network that is over its quota, and returns the reason and the seconds to
     /// wait. `networks` is ordered from narrowest to widest.
     fn over(
         &self,
         networks: impl Iterator<Item = Option<Usage>>,
         daily_max: u64,
+        guests_wait: Option<u64>,
         now: u64,
     ) -> Option<(&'static str, u64)> {
         // [JRN-21] A network may not add more than remains free for others.
@@ -115,7 +151,13 @@ impl Quota {
         networks.zip(widths).find_map(|(used, width)| {
             let used = used.filter(|used| !used.is_expired(now))?;
             if used.bytes > daily_max.saturating_mul(width) {
-                return Some((QUOTA_EXCEEDED, Micros(used.since + DAY - now).seconds_rounded_up()));
+                return Some((QUOTA_EXCEEDED, used.seconds_left(now)));
+            }
+            // [JRN-27] Each network has a small share of its own, which other guests cannot use up.
+            if let Some(seconds) = guests_wait
+                && used.of_guests > limits::GUEST_ADDRESS_MAX.saturating_mul(width)
+            {
+                return Some((GUEST_QUOTA_EXCEEDED, seconds.min(used.seconds_left(now))));
             }
             // Space may be freed at any time.
             free.is_some_and(|free| used.bytes > free).then_some((NO_SPACE, NO_SPACE_RETRY))
@@ -133,11 +175,10 @@ impl Quota {
     /// Charges journalled bytes to a payer.
     pub(crate) fn count(&self, payer: &Payer, bytes: usize, now: u64) {
         for used in payer.networks.get_or_init(|| self.networks(payer.address, now)) {
-            let mut used = used.lock();
-            if used.is_expired(now) {
-                *used = Usage { bytes: 0, since: now };
-            }
-            used.bytes = used.bytes.saturating_add(bytes as u64);
+            used.lock().charge(payer, bytes as u64, now);
+        }
+        if payer.is_guest {
+            self.guests.lock().charge(payer, bytes as u64, now);
         }
     }
 
@@ -146,13 +187,28 @@ impl Quota {
         if all.len() as u64 >= limits::SESSION_ADDRESSES_MAX {
             evict(&mut all, now);
         }
-        let new = || Arc::new(Mutex::new(Usage { bytes: 0, since: now }));
+        let new = || Arc::new(Mutex::new(Usage { since: now, ..Usage::default() }));
         let networks = Network::of(address);
         networks.map(|network| Arc::clone(all.entry(network).or_insert_with(new))).collect()
     }
 }
 
 impl Usage {
+    fn charge(&mut self, payer: &Payer, bytes: u64, now: u64) {
+        if self.is_expired(now) {
+            *self = Self { since: now, ..Self::default() };
+        }
+        self.bytes = self.bytes.saturating_add(bytes);
+        if payer.is_guest {
+            self.of_guests = self.of_guests.saturating_add(bytes);
+        }
+    }
+
+    /// Returns the seconds until the end of a day that has not expired.
+    fn seconds_left(self, now: u64) -> u64 {
+        Micros(self.since + DAY - now).seconds_rounded_up()
+    }
+
     const fn is_expired(self, now: u64) -> bool {
         // The start is in the future if the clock was set back.
         now >= self.since + DAY || now + DAY <= self.since
@@ -177,6 +233,8 @@ const NO_SPACE_RETRY: u64 = 60;
 const WARNING_DURATION: Duration = Duration::from_secs(60);
 const QUOTA_EXCEEDED: &str =
     "this network has reached its daily journal quota (address-journal-max under [limits])";
+const GUEST_QUOTA_EXCEEDED: &str = "callers without a permit have reached their daily journal quota; \
+     ask the operator for one (cmtpd policy allow) or for a token (cmtpd grant)";
 const NO_SPACE: &str =
     "this network added more to the node's journal today than the journal's disk has left";
 
@@ -225,6 +283,28 @@ mod tests {
         }
         assert!(!may("2001:db8:1:ffff::1"), "its site");
         assert!(may("2001:db8:2::1"));
+    }
+
+    #[test]
+    fn guests_share_a_quota_and_each_network_keeps_a_share() {
+        // [JRN-27]
+        let quota = Quota::new(u64::MAX, 10, Arc::new(AtomicU64::new(1 << 40)));
+        let guest = |address: &str| Payer::of_guest(address.parse().unwrap());
+        quota.count(&ip("198.51.100.1"), 1 << 30, 0);
+        quota.count(&guest("192.0.2.1"), limits::GUEST_JOURNAL_MAX as usize, 0);
+        assert!(quota.check(&guest("192.0.2.1"), 0).is_none());
+        quota.count(&guest("203.0.113.1"), limits::GUEST_ADDRESS_MAX as usize + 1, 0);
+        for (payer, now, is_over) in [
+            (guest("192.0.2.1"), 0, true),
+            (guest("192.0.2.2"), 0, true),
+            (guest("203.0.113.1"), 0, true),
+            (guest("203.0.113.2"), 0, false),
+            (guest("198.51.100.1"), 0, false),
+            (ip("192.0.2.1"), 0, false),
+            (guest("192.0.2.1"), DAY, false),
+        ] {
+            assert_eq!(quota.check(&payer, now).is_some(), is_over, "{payer:?} at {now}");
+        }
     }
 
     #[test]

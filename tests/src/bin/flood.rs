@@ -55,6 +55,10 @@ struct Scene {
 impl Scene {
     fn new(cmtpd: &str, cmtp: &str) -> Self {
         let data = tempfile::tempdir().expect("a temporary directory");
+        // The default policy `everybody` has a quota that the load would exceed.
+        fs::create_dir(data.path().join("policies")).expect("a directory");
+        fs::write(data.path().join("policies/all.cedar"), "permit (principal, action, resource);")
+            .expect("the policy is written");
         let mut node = Command::new("taskset")
             .args(["-c", NODE_CORE, cmtpd, "serve", "--listen", "127.0.0.1:0", "--data"])
             .arg(data.path())

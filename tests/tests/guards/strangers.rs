@@ -7,7 +7,7 @@ use std::path::Path;
 
 use cmtp_codec::session::{Answer as Wanted, Message, Random};
 use cmtp_codec::{RecoveryCommitment, Revocation, SigningKey};
-use cmtp_spec::{FieldIndex, Status, binding};
+use cmtp_spec::{FieldIndex, Status, binding, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::session::{Persona, Said};
 use cmtp_tests::wire::{Answer, Forge, Wire, now, salt, signed};
@@ -271,6 +271,69 @@ async fn journal_growth_from_a_stranger_is_bounded() {
     assert_eq!(commit(&persona, &key(3)).await.status(), Status::OK);
     assert_eq!(persona.hang_up(&issued.token, None).await.answer().status(), Status::OK);
     assert_eq!(revoke(&persona, &key(3)).await, Status::OK);
+}
+
+#[tokio::test]
+async fn guests_have_small_limits_that_stop_nobody_else() {
+    // [JRN-27]
+    let node = Node::start("");
+    let (guest, named, banned) = (key(1), key(2), key(3));
+    let policy = |effect: &str, key: &SigningKey| {
+        let did = key.public();
+        format!(
+            "{effect} (principal == Persona::\"{did}\", action, resource in Fqmn::\"0xS:0x001\");"
+        )
+    };
+    let policies = policy("permit", &named) + &policy("forbid", &banned);
+    std::fs::write(node.data().join("policies/named.cedar"), policies).unwrap();
+    node.reload();
+    let call = async |wire: &Wire, key: &SigningKey, token: &str, target: &str, bytes: usize| {
+        let mut origin = wire.origin(key, target);
+        if bytes > 0 {
+            origin = origin.with_body(salt(), vec![7; bytes]);
+        }
+        wire.exchange(&[wire.auth(token, key)], &signed(origin, key)).await.answer().status()
+    };
+    let max = limits::GUEST_BODY_MAX as usize;
+    let (wire, elsewhere) = (from(&node, 10).await, from(&node, 11).await);
+    let persona = Persona { wire: &wire, key: &guest };
+    let issued = persona.session().await;
+    let token = issued.token.as_str();
+    assert_eq!(call(&wire, &guest, token, "0xS:echo", max + 1).await, Status::BODY_TOO_LARGE);
+    let mut echoed = 0;
+    while call(&wire, &guest, token, "0xS:echo", max).await == Status::OK {
+        echoed += 1;
+        assert!(echoed * max as u64 <= limits::GUEST_JOURNAL_MAX, "there is no end to it");
+    }
+    assert!(echoed > 200, "{echoed}");
+
+    // Each case logs in after the quota is used up.
+    let over = Status::TOO_MANY_REQUESTS;
+    for (wire, key, target, bytes, status) in [
+        (&wire, &key(4), "0xS:echo", 0, over),
+        (&wire, &key(4), "0xS:0x001:denied", 0, over),
+        (&wire, &key(4), binding::SESSION_TARGETS, 0, over),
+        (&wire, &banned, "0xS:echo", 0, over),
+        (&wire, &named, "0xS:echo", max + 1, Status::OK),
+        (&wire, &named, "0xS:0x002:denied", 0, Status::FORBIDDEN),
+        (&wire, &named, binding::SESSION_TARGETS, 0, Status::OK),
+        (&elsewhere, &key(5), "0xS:echo", 0, Status::OK),
+        (&elsewhere, &key(5), binding::SESSION_TARGETS, 0, Status::OK),
+    ] {
+        let token = Persona { wire, key }.session().await.token;
+        assert_eq!(call(wire, key, &token, target, bytes).await, status, "{target}");
+    }
+    let granted = Forge::new(&node, guest.public()).token();
+    assert_eq!(call(&wire, &guest, &granted, "0xS:echo", max + 1).await, Status::OK);
+    assert_eq!(persona.send(&persona.renew(issued.grant)).await.answer().status(), Status::OK);
+    // A failed revocation is journalled too, so a guest cannot repeat it without end.
+    let foreign = format!("[\"{}\"]", named.public());
+    let mut rejected = 0;
+    while persona.hang_up(token, Some(&foreign)).await.answer().status() == Status::FORBIDDEN {
+        rejected += 1;
+        assert!(rejected < 2 * limits::GRANT_BURST, "there is no end to it");
+    }
+    assert!(rejected >= limits::GRANT_BURST, "{rejected}");
 }
 
 /// Fills all remaining disk space.

@@ -9,7 +9,7 @@ use cedar_policy::{
     EntityUid, Policy, PolicyId, PolicySet, PrincipalConstraint, Request, Response,
     RestrictedExpression, Schema, ValidationMode, Validator,
 };
-use cmtp_codec::{Digest, PolicyFiles, PolicyName};
+use cmtp_codec::{Digest, PolicyFiles, PolicyName, PublicKey};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
 
@@ -36,6 +36,7 @@ struct EvaluatorInner {
     exact_resources: BTreeSet<(String, String)>,
     action_warnings: Vec<String>,
     groups: BTreeSet<String>,
+    permitted: HashSet<PublicKey>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
@@ -78,6 +79,7 @@ impl Evaluator {
             exact_resources: builder.exact_resources,
             action_warnings: builder.action_warnings,
             groups: builder.groups,
+            permitted: builder.permitted,
             doors: builder.doors,
             misspelled: builder.misspelled,
             forbids: builder.forbids,
@@ -132,6 +134,10 @@ impl Evaluator {
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         self.inner.groups.iter().map(String::as_str)
+    }
+
+    pub(crate) fn has_permit_for(&self, persona: &PublicKey) -> bool {
+        self.inner.permitted.contains(persona)
     }
 
     pub(crate) fn has_forbid(&self) -> bool {
@@ -219,6 +225,8 @@ struct SetBuilder {
     exact_resources: BTreeSet<(String, String)>,
     action_warnings: Vec<String>,
     groups: BTreeSet<String>,
+    /// The DIDs that are the principal of a `permit`.
+    permitted: HashSet<PublicKey>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
@@ -267,6 +275,7 @@ impl SetBuilder {
             self.check_spelling(file, policy, text, position)?;
             self.action_warnings.extend(action_warnings(policy));
             self.group_forbids.extend(group_forbid(policy)?);
+            self.permitted.extend(permitted_did(policy));
         }
         Ok(())
     }
@@ -365,10 +374,14 @@ fn group_forbid(policy: &Policy) -> Result<Option<GroupForbid>, PolicyError> {
 
 /// [DOR-2] `@door` MUST name an API, and be on a `permit` for one DID.
 fn door_policy(policy: &Policy, api: &str) -> Option<DoorPolicy> {
-    let PrincipalConstraint::Eq(principal) = policy.principal_constraint() else { return None };
-    let (door, api) = (principal.id().unescaped().parse().ok()?, api.parse().ok()?);
     let id = AsRef::<str>::as_ref(policy.id()).to_owned();
-    (policy.effect() == Effect::Permit).then_some(DoorPolicy { id, door, api })
+    Some(DoorPolicy { id, door: permitted_did(policy)?, api: api.parse().ok()? })
+}
+
+/// Returns the principal of a `permit` for one DID.
+fn permitted_did(policy: &Policy) -> Option<PublicKey> {
+    let PrincipalConstraint::Eq(principal) = policy.principal_constraint() else { return None };
+    principal.id().unescaped().parse().ok().filter(|_| policy.effect() == Effect::Permit)
 }
 
 fn is_id(id: &str) -> bool {

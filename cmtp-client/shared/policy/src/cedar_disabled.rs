@@ -1,6 +1,6 @@
 //! Stub for builds without Cedar. It evaluates nothing and rejects any policy file.
 
-use cmtp_codec::PolicyFiles;
+use cmtp_codec::{PolicyFiles, PublicKey};
 
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
@@ -45,6 +45,10 @@ impl Evaluator {
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
+    }
+
+    pub(crate) fn has_permit_for(&self, _persona: &PublicKey) -> bool {
+        match *self {}
     }
 
     pub(crate) fn has_forbid(&self) -> bool {

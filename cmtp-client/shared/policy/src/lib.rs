@@ -33,7 +33,7 @@ mod tests;
 
 use std::path::Path;
 
-use cmtp_codec::{Digest, Fqmn, PolicyFiles};
+use cmtp_codec::{Digest, Fqmn, PolicyFiles, PublicKey};
 
 use crate::cedar::Evaluator;
 pub use crate::decider::Decider;
@@ -148,6 +148,11 @@ impl Policies {
     /// Groups that the policies name, in ascending order.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.evaluator.iter().flat_map(Evaluator::groups)
+    }
+
+    /// Returns whether any `permit` has `principal ==` this persona.
+    pub fn has_permit_for(&self, persona: &PublicKey) -> bool {
+        self.evaluator.as_ref().is_some_and(|it| it.has_permit_for(persona))
     }
 
     /// Returns whether any policy is a `forbid`.

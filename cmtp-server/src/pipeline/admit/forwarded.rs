@@ -53,6 +53,7 @@ impl Admission {
         Self {
             outcome,
             token_accepted: true,
+            is_limited: false,
             token_digest: Digest::ZERO,
             policies,
             denied,

@@ -28,7 +28,8 @@ use crate::{connect, peer};
 ///
 /// Keeps --in-flight requests in flight over all connections; each slot sends one request at a
 /// time. If the node dies or drains, it reconnects and resends the same bytes, for up to 30 seconds
-/// after the end of the run.
+/// after the end of the run. Callers without a permit have a small quota, so get a token from
+/// `cmtpd grant`.
 ///
 ///   cmtp bench cmtp://127.0.0.1:4433/0xS:echo
 ///   cmtp bench cmtp://127.0.0.1:4433/0xS:0x001:counter --write --seconds 30 --receipts receipts.jsonl
