@@ -9,9 +9,9 @@ use crate::pipeline::authorize::Targets;
 use crate::pipeline::dispatch::Job;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::record;
 use crate::pipeline::screen::SMALL_BODY_MAX;
 use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
+use crate::pipeline::{record, withhold};
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::service::plan::{Bodies, Outcome, Role};
@@ -105,8 +105,15 @@ impl Exchange<'_, '_> {
         Ok(targets.user_policies().into_iter().fold(layer, Layer::with_public))
     }
 
-    /// [HTP-44] Journals only the hash of a large body that an API does not get.
+    /// Keeps the content of a failed request out of the journal, if it has no route.
+    fn withhold_unrouted(&mut self) {
+        let is_served = self.credentials.peer.is_some();
+        self.response.withhold(withhold::of_failed(self.live, self.response.origin, is_served));
+    }
+
+    /// [HTP-44] Journals only the hash of a large body that an API does not get, or of one without a route.
     pub(super) fn withhold_undispatched_body(&mut self) {
+        self.withhold_unrouted();
         let origin = self.response.origin;
         let has_api_route = || {
             let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
@@ -144,6 +151,9 @@ impl Exchange<'_, '_> {
                 && origin.text(FieldIndex::TARGET) == Some(binding::LOG_CHECKPOINT)
         };
         let skips_journal = (job.route.has_role(Role::Operator) || is_probe()) && reply.is_ok();
+        if reply.is_err() && job.route.has_role(Role::State) {
+            self.withhold_unrouted();
+        }
         match reply {
             Ok(reply) => match self.response.append_reply(step, reply).await {
                 Err(Fault::Malformed(kind)) => self.response.reject(step, &unusable(kind))?,

@@ -13,6 +13,7 @@ use crate::config::{Withheld, WithheldPaths};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::final_target;
+use crate::service::plan::Role;
 use crate::storage::withheld_secrets;
 
 /// [WHD-2] Returns what the journal must lack of a request, whether or not it is admitted. `is_served` is
@@ -21,16 +22,36 @@ pub(super) fn of_request(live: &LiveConfig, origin: &Layer, is_served: bool) -> 
     if !live.routes.withholds() {
         return Withheld::default();
     }
-    let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
-    let target = match is_served {
-        true => ForwardedTarget::of(origin).map(|it| it.inner),
-        false => Fqmn::parse_target(text).ok(),
-    };
-    let Some(target) = target else {
-        let paths = ApiName::in_target(text).and_then(|api| live.routes.withheld_by(api));
+    let Some(target) = resolved_target(live, origin, is_served) else {
+        let paths = ApiName::in_origin(origin).and_then(|api| live.routes.withheld_by(api));
         return paths.map(WithheldPaths::at_any_path).unwrap_or_default();
     };
-    of_target(live, origin, &final_target(live, &target).unwrap_or(target))
+    of_target(live, origin, &target)
+}
+
+/// [WHD-7] Like [`of_request`], for a request that has failed. Without a route, it may have been meant for a
+/// listed path.
+pub(super) fn of_failed(live: &LiveConfig, origin: &Layer, is_served: bool) -> Withheld {
+    if !live.routes.withholds() || origin.data().is_none() && origin.private.is_empty() {
+        return Withheld::default();
+    }
+    let has_route = resolved_target(live, origin, is_served).is_some_and(|target| {
+        match live.routes.find_for(&target, origin) {
+            // State gets every target that no other route has.
+            Some(route) => !route.has_role(Role::State) || live.routes.may_create(&target, origin),
+            None => ForwardedTarget::is_opcode(target.opcode()),
+        }
+    });
+    Withheld::sides(!has_route, false)
+}
+
+/// Returns the target after names are resolved, if it is valid.
+fn resolved_target(live: &LiveConfig, origin: &Layer, is_served: bool) -> Option<Fqmn> {
+    let target = match is_served {
+        true => ForwardedTarget::of(origin)?.inner,
+        false => Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?,
+    };
+    Some(final_target(live, &target).unwrap_or(target))
 }
 
 /// Like [`of_request`], for the target that the request resolves to.

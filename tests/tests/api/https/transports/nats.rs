@@ -116,6 +116,27 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
 }
 
 #[test]
+fn a_misspelled_api_name_stores_no_password() {
+    // [WHD-7]
+    let (_server, shop) = start(ROUTE);
+    for target in
+        ["0xSW:shop.users.login", "0xS:shop.users.login", "0xSW:shpo:users:login", "0xSW:shpo"]
+    {
+        shop.call(target, &[PASSWORD]).exited(1);
+        shop.call(target, &["--data", PASSWORD]).exited(1);
+        assert!(!shop.stores(PASSWORD), "{target}");
+    }
+    shop.call("0xSW:0x001:tea", &["--data", "oolong"]).succeeded();
+    assert!(shop.stores("oolong"));
+    // The policies reject this call before it is routed.
+    let scene = &shop.public.scene;
+    scene.add_policy(r#"forbid (principal, action, resource in Fqmn::"0xS:shpo");"#);
+    scene.node.reload();
+    assert_has(&shop.call("0xSW:shpo:users:login", &[PASSWORD]).err(), &["403"]);
+    assert!(!shop.stores(PASSWORD));
+}
+
+#[test]
 fn a_path_that_is_written_like_a_subject_stores_no_password() {
     // [WHD-1]
     let (_server, shop) = start("withhold-request = ['/users/login', '/acme/shop/cards']");
