@@ -159,7 +159,7 @@ impl Certificates {
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    fn all(&self) -> Vec<Arc<Certificate>> {
+    pub(super) fn all(&self) -> Vec<Arc<Certificate>> {
         match &*self.choice.read() {
             Choice::Plain => Vec::new(),
             Choice::Only(certificate) => vec![Arc::clone(certificate)],

@@ -164,7 +164,7 @@ impl Frontend {
         mut request: Request,
     ) -> Response {
         let client = connection.client(request.headers_mut(), &self.sites.balancers());
-        let Connection { header, rejections, conduct, .. } = connection;
+        let Connection { has_tls, header, rejections, conduct, .. } = connection;
         let stranger = Stranger {
             all: &self.strangers,
             apis: &*self,
@@ -198,6 +198,8 @@ impl Frontend {
         let site = match header {
             // [DOR-39] If calls worked, nobody would notice that clients can send a header of their own.
             Some(Header::Missing) => Err(no_proxy_header(client.ip)),
+            // The connection is older than the reload that has ended plain HTTP.
+            _ if !has_tls && !self.certificates.is_plain() => Err(needs_tls()),
             _ => self.sites.find(host),
         };
         let (result, cors) = match site {
@@ -284,6 +286,11 @@ impl Connection {
             None => Client::of(self.peer, self.has_tls, headers, balancers.http_proxies()),
         }
     }
+}
+
+fn needs_tls() -> Problem {
+    let detail = "this port no longer serves plain HTTP; connect again with https://".to_owned();
+    Problem::new(StatusCode::BAD_REQUEST, detail)
 }
 
 fn no_proxy_header(proxy: IpAddr) -> Problem {

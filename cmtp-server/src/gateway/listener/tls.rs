@@ -57,6 +57,11 @@ impl Tls {
     /// Like [`Self::apply`], for a running listener. An error is among the warnings until it ends.
     pub(crate) fn follow(&self, config: &Config, keys: Option<&NodeKeys>) {
         let error = self.apply(config, keys).err().map(|it| it.to_string());
+        // The configuration asks for TLS, so calls must not go on without it.
+        if error.is_some() && self.certificates.is_plain() {
+            self.certificates.use_by_name(BTreeMap::new());
+            *self.state.lock() = State::default();
+        }
         let before = self.certificates.set_settings_error(error.clone());
         if let Some(error) = error.filter(|it| before.as_ref() != Some(it)) {
             tracing::warn!("{}", self.held_back(&error));
@@ -134,8 +139,8 @@ impl Tls {
     }
 
     fn held_back(&self, error: &str) -> String {
-        match self.certificates.is_plain() {
-            true => format!("the listener still serves plain HTTP, without TLS: {error}"),
+        match self.certificates.all().is_empty() {
+            true => format!("the listener has no certificate, and rejects all calls: {error}"),
             false => format!("the previous certificate stays in use: {error}"),
         }
     }

@@ -3,6 +3,8 @@
 pub(crate) mod authority;
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::Command;
 
 use cmtp_tests::witness::until;
@@ -218,13 +220,28 @@ fn a_start_with_a_broken_chain_warns() {
 }
 
 #[test]
-fn a_failed_switch_from_plain_http_says_that_there_is_no_tls() {
+fn a_failed_switch_from_plain_http_rejects_calls() {
     let (public, files) = (Public::new(""), Home::empty());
     let (root, issuer) = authorities();
     let file = files.file("live.pem");
-    public.reload(|it| it.replace("plain = true", &format!("cert = {file:?}\nkey = {file:?}")));
-    until("the node warns", || public.log().contains("live.pem").then_some(()));
-    assert!(public.log().contains("still serves plain HTTP"), "{}", public.log());
+    let tls = format!("cert = {file:?}\nkey = {file:?}");
+    let is_served = || {
+        let response = public.call("GET /").try_to(&public.door.address);
+        response.is_ok_and(|it| it.status() == 200)
+    };
+    let mut earlier = BufReader::new(TcpStream::connect(&public.door.address).unwrap());
+    assert!(is_served());
+    public.reload(|it| it.replace("plain = true", &tls));
+    public.scene.node.await_log("rejects all calls");
+    assert!(!is_served());
+    earlier.get_mut().write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").unwrap();
+    let mut status = String::new();
+    earlier.read_line(&mut status).unwrap();
+    assert!(status.starts_with("HTTP/1.1 400"), "{status}");
+
+    public.reload(|it| it.replace(&tls, "plain = true"));
+    until("plain HTTP is served again", || is_served().then_some(()));
+    public.reload(|it| it.replace("plain = true", &tls));
     fs::write(files.file("root.pem"), &root.pem).unwrap();
     fs::write(file, issuer.chain(&["a.test"], VALID)).unwrap();
     until("TLS starts", || {

@@ -113,7 +113,7 @@ fn each_input_that_the_listener_rejects_is_an_error_of_its_own() {
     let files = ["shop", "bank"].map(|api| node.data().join(format!("doors/{api}/api-keys.json")));
     let tls = "cert = \"lost.pem\"\nkey = \"lost.pem\"";
     let faults: [(&dyn Fn(), &str); 3] = [
-        (&|| edit(node, "plain = true", tls), "still serves plain HTTP"),
+        (&|| edit(node, "plain = true", tls), "rejects all calls"),
         (&|| fs::write(&files[0], "[{").unwrap(), "shop/api-keys.json: invalid file"),
         (&|| fs::remove_file(&files[1]).unwrap(), "bank/api-keys.json is missing"),
     ];
