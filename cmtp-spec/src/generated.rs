@@ -188,6 +188,7 @@ crate::registry! {
         SECRETS = 0x17, "secrets", "HTTP headers with credentials; not part of the message.";
         CREDIT = 0x18, "credit", "Allows one piece of input; not part of the message.";
         STOP = 0x19, "stop", "Asks the node to end a streamed response and seal it.";
+        MASKED = 0x1a, "masked", "The text and the box of a layer's parts that have a password or a token; not part of the message.";
         FIRST = 0x1b, "first", "States that no earlier attempt of this write can have taken effect; not part of the message.";
     }
 }
@@ -1349,6 +1350,10 @@ pub mod binding {
     pub const MCP_READS: &str = "completion/complete initialize logging/setLevel notifications/cancelled notifications/initialized notifications/progress notifications/roots/list_changed notifications/tasks/status ping prompts/get prompts/list resources/list resources/read resources/subscribe resources/templates/list resources/unsubscribe server/discover subscriptions/listen tasks/get tasks/list tasks/result tools/list";
     /// The keys that `params` of MCP's `tools/call` may have, separated by spaces.
     pub const MCP_CALL_PARAMS: &str = "_meta arguments inputResponses name requestState task";
+    /// Literal public field of a node's layer: the digest of the MASKED frames since the last such field.
+    pub const MASKED_FIELD: &str = "cmtp-masked";
+    /// HPKE `info` for the box of a MASKED frame (RFC 9180).
+    pub const MASKED_INFO: &str = "cmtp/0 masked";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.

@@ -20,7 +20,8 @@ TAG = {name: text.encode() for name, text in _table("tags", "value").items()}
 FIELD, FIELD_KIND, FIELD_CLASS = _table("fields"), _table("fields", "kind"), _table("fields", "class")
 FIELD_STEPS = _table("fields", "steps")
 FIELD_NAME = {number: name for name, number in FIELD.items()}
-FRAME_NAME = {number: name for name, number in FRAME.items()}
+# Only a journal has MASKED. It is an unknown frame anywhere else.
+FRAME_NAME = {number: name for name, number in FRAME.items() if name != "masked"}
 FRAME_STREAMS = {name: streams.partition(" (")[0].split(", ") for name, streams in _table("frames", "streams").items()}
 STEP_NAME = {number: name for name, number in STEP.items()}
 PROCESS = _table("opcodes", "process")

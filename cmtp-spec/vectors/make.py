@@ -27,6 +27,7 @@ import fleet
 import http_signature
 import inline_cases
 import logins
+import masked
 import mcp_cases
 import mesh_cases
 import policies
@@ -42,6 +43,7 @@ from fleet import run_fleet_certificate, run_fleet_erased, run_fleet_follows, ru
 from identity import *
 from inline import run_inline_header, run_inline_response, run_inline_token
 from logins import run_invitation, run_irma_text
+from masked import run_masked
 from mcp_request import run_mcp_endpoint, run_mcp_request
 from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
 from session import *
@@ -3001,7 +3003,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
          lambda: stamp_cases.make(File), lambda: fleet.make(File), lambda: claim_cases.make(File), lambda: inline_cases.make(File),
-         lambda: mcp_cases.make(File), lambda: door_cases.make(File)]
+         lambda: mcp_cases.make(File), lambda: door_cases.make(File), lambda: masked.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:
