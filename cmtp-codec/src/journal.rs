@@ -9,6 +9,7 @@ mod commit;
 mod erasure;
 mod expiry;
 mod index_ranges;
+mod masked;
 mod message;
 mod record;
 mod repair;
@@ -25,7 +26,9 @@ pub(crate) use crate::journal::expiry::BitSet;
 pub use crate::journal::expiry::{Expired, Expiry};
 #[doc(hidden)]
 pub use crate::journal::index_ranges::IndexRanges;
-pub use crate::journal::message::{MessageReader, RecordError, read_links, redacted};
+pub(crate) use crate::journal::masked::MaskedCheck;
+pub use crate::journal::masked::{Masked, MaskedDigest, MaskedPart};
+pub use crate::journal::message::{MessageReader, RecordError, read_links, read_shown, redacted};
 pub use crate::journal::record::{EncryptionKeys, Hidden, Record};
 pub use crate::journal::repair::{repair_commit, repair_from, scan_and_repair};
 pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, is_unwritten, scan};

@@ -30,6 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cmtp-spec" / "vect
 import contracts
 import policies
 import reader
+from masked import split_masked
 from reader import *
 from session import read_message, read_revoked
 
@@ -505,12 +506,16 @@ class Audit:
         if message.lost:
             return
         start, assembler = len(message.layers), message.assembler
+        masked = []
+        if content is not None:
+            masked, _, content = split_masked(content)
         with exactly(cores if content is None else content) as cursor:
             while cursor:
                 part = read_frame(cursor, "stored")
                 require(part.name in (("core",) if content is None else ("layer", "body", "end")), "piece", f"a frame {part.name}")
                 assembler.feed(part)
         require(not assembler.open, "piece", "it ends within a layer")
+        require(all(start <= it["layer"] < len(message.layers) for it in masked), "WHD-10", "a MASKED frame without its layer")
         follow = b""
         for number, layer in enumerate(message.layers[start:], start):
             prev = message.hashes[-1] if message.hashes else ZERO

@@ -5,6 +5,7 @@ use cmtp_spec::{FieldIndex, Opcode, Status, Step, binding};
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::http::{ApiName, Door};
+use crate::journal::Masked;
 use crate::mesh::ForwardedTarget;
 use crate::session::{Issued, Message, SessionTarget};
 use crate::{Body, Layer};
@@ -24,10 +25,12 @@ pub(crate) struct CallFacts {
     pub(crate) is_dispatched: bool,
     /// Whether the target is `0xI:log:proof`.
     pub(crate) is_about_proof: bool,
+    /// Whether it has a MASKED frame.
+    pub(crate) is_masked: bool,
     pub(crate) withheld: WithheldParts,
 }
 
-/// The parts of a message that the journal has only as hashes.
+/// The parts of a message that the journal has only as hashes, without the masked ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WithheldParts {
     pub(crate) request: bool,
@@ -66,15 +69,18 @@ impl CallFacts {
         }
     }
 
-    pub(crate) fn push(&mut self, link: &Link) {
+    pub(crate) fn push(&mut self, link: &Link, masked: Option<&Masked>) {
+        self.is_masked |= masked.is_some();
         self.is_dispatched |= link.step() == Step::DISPATCH && link.status() == Status::NONE;
         let parts = &mut self.withheld;
         let Some(layer) = link.layer() else {
             parts.other = true;
             return;
         };
-        let body = matches!(layer.body, Body::Withheld(_));
-        let field = layer.withholds_field();
+        let is_masked = |place| masked.is_some_and(|it| it.covers(place));
+        let body = matches!(layer.body, Body::Withheld(_)) && !is_masked(0);
+        let mut fields = (1..).zip(&layer.private);
+        let field = fields.any(|(place, it)| it.field().is_none() && !is_masked(place));
         match layer.step {
             Step::ORIGIN => parts.request |= body || field,
             Step::INPUT => {

@@ -32,6 +32,8 @@ pub enum GapKind {
     Unexplained,
     /// The journal lacks a part, as a rule or a recorded setting says.
     Withheld,
+    /// The journal has a password or a token of it only in a box.
+    Masked,
     /// The audit has read no records. This kind counts every call.
     Unread,
     /// A check that the user requested has skipped it.
@@ -48,6 +50,7 @@ impl GapKind {
             Self::Erased => "erased",
             Self::Unexplained => "unexplained",
             Self::Withheld => "withheld",
+            Self::Masked => "masked",
             Self::Unread => "unread",
             Self::Unchecked => "unchecked",
         }
@@ -125,6 +128,7 @@ pub(crate) struct Gaps {
     own_writes: BitSet,
     unexplained: BitSet,
     withheld: BitSet,
+    masked: BitSet,
     /// The entries that an `expired` entry names.
     expired: EntrySet,
     /// Those among them that only `retention.versions` can have removed, because they were too young.
@@ -156,6 +160,7 @@ impl Gaps {
     pub(crate) fn end(&mut self, last: &Record, call: &CallFacts) {
         match self.withholdings.gap(call, &last.entry) {
             Some(GapKind::Unexplained) => self.unexplained.insert(last.begin),
+            Some(GapKind::Masked) => self.masked.insert(last.begin),
             Some(_) => self.withheld.insert(last.begin),
             None => return,
         }
@@ -198,6 +203,8 @@ impl Gaps {
             GapKind::Unexplained
         } else if self.withheld.contains(index) {
             GapKind::Withheld
+        } else if self.masked.contains(index) {
+            GapKind::Masked
         } else {
             GapKind::Unchecked
         }

@@ -16,7 +16,9 @@ use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::http::Door;
-use crate::journal::{EncryptionKeys, Record, RecordError, read_links, redacted};
+use crate::journal::{
+    EncryptionKeys, Masked, MaskedCheck, Record, RecordError, read_links, redacted,
+};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::mesh::{FORWARDED_LAYERS, is_served};
@@ -67,6 +69,7 @@ struct MessageCheck {
     is_signed_by_forwarder: bool,
     /// The first layer that is much older than its entry.
     skew: Option<Finding>,
+    masked: MaskedCheck,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -219,6 +222,7 @@ impl OpenMessage {
             signer: None,
             is_signed_by_forwarder: false,
             skew: None,
+            masked: MaskedCheck::default(),
         };
         Self {
             entry_type: entry.entry_type,
@@ -328,7 +332,8 @@ impl MessageCheck {
             self.verifier.renew(Arc::clone(keys));
         }
         let before = self.verifier.layers();
-        let (links, cores) = links(logged, before)?;
+        let Decrypted { links, cores, masked } = decrypt(logged, before)?;
+        let mask_result = self.masked.push(entry, before, &links, masked.as_deref());
         let unpaired = changes::check_named(index, logged.record, &links, logged.changes);
         let is_served = before == 0 && is_served(entry.opcode, links.iter().map(Link::step));
         let foreign_key = is_served.then(|| context.peer_keys.check(index, &links)).flatten();
@@ -336,7 +341,13 @@ impl MessageCheck {
             self.signer = OtherSigner::of(&links, context.is_trusted);
             self.facts.begin(&links, is_served);
         }
-        links.iter().for_each(|link| self.facts.push(link));
+        for (number, link) in (before..).zip(&links) {
+            self.facts.push(link, masked.iter().flatten().find(|it| it.layer == number));
+        }
+        // [WHD-10] The node could have named the frame in a serve layer of its own.
+        let is_own = |it: &Link| it.actor() == context.key;
+        self.facts.withheld.other |=
+            entry.ends_message() && self.masked.has_unnamed() && links.last().is_some_and(is_own);
         let is_from_door = matches!(self.signer, Some(OtherSigner::Door | OtherSigner::Node));
         let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (offset, link) in links.into_iter().enumerate() {
@@ -382,6 +393,7 @@ impl MessageCheck {
                 .map_err(|invalid| to_finding(index, invalid)),
             _ => Ok(()),
         }?;
+        mask_result.map_err(|error| Finding::at(index, What::Record(error)))?;
         match unpaired.or(foreign_key) {
             Some(what) => Err(what),
             None => Ok(()),
@@ -419,29 +431,37 @@ fn seal(logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Seal {
     Seal { receipt, ..Seal::new(context.key, logged.record.entry.seal) }
 }
 
-/// Returns a record's layers and the stored cores that they must match. If the content is erased,
-/// returns the cores in place of the layers.
-fn links(
-    logged: &LoggedRecord<'_>,
-    number: u32,
-) -> Result<(Vec<Link>, Option<Vec<Link>>), Finding> {
+/// The readable parts of a record.
+struct Decrypted {
+    /// Its layers, or their cores if the content is erased.
+    links: Vec<Link>,
+    /// The stored cores that the layers must match.
+    cores: Option<Vec<Link>>,
+    /// Its MASKED frames, unless the content is erased.
+    masked: Option<Vec<Masked>>,
+}
+
+fn decrypt(logged: &LoggedRecord<'_>, number: u32) -> Result<Decrypted, Finding> {
     let (index, record) = (logged.index, logged.record);
     let parse = |key: &[u8], plain: Option<Bytes>| match plain {
         None if key == EncryptionKeys::DESTROYED => Ok(None),
         // [AUD-5] A record that does not decrypt with its keys MUST be reported.
         None => Err(Finding::at(index, What::OtherRecord)),
         Some(frames) => {
-            let links = read_links(frames, number);
-            links.map(Some).map_err(|error| Finding::at(index, What::Record(error)))
+            let read = || {
+                let (masked, frames) = Masked::split(frames)?;
+                Ok(Some((read_links(frames, number)?, masked)))
+            };
+            read().map_err(|error| Finding::at(index, What::Record(error)))
         }
     };
     let hidden = &record.hidden;
     let content = parse(hidden.keys.content(), hidden.content(&record.entry.seal))?;
-    let cores = parse(hidden.keys.cores(), hidden.cores(&record.entry.seal))?;
+    let cores = parse(hidden.keys.cores(), hidden.cores(&record.entry.seal))?.map(|it| it.0);
     Ok(match content {
-        Some(content) => (content, cores),
+        Some((links, masked)) => Decrypted { links, cores, masked: Some(masked) },
         // The caller has checked that at least one of the two keys exists.
-        None => (cores.unwrap_or_default(), None),
+        None => Decrypted { links: cores.unwrap_or_default(), cores: None, masked: None },
     })
 }
 

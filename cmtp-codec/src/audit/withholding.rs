@@ -37,7 +37,7 @@ impl Withholdings {
         let mut parts = call.withheld;
         parts.response_body &= !call.reads_stored_data(last.opcode);
         if parts == WithheldParts::default() {
-            return None;
+            return call.is_masked.then_some(GapKind::Masked);
         }
         // A setting ends only after the entry that replaces it is durable.
         let admitted = call.admitted.saturating_sub(limits::TEAM_CHANGE_DELAY * SECOND);

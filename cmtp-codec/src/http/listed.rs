@@ -53,6 +53,12 @@ impl PathList {
         let is_listed = |path: Vec<String>| self.0.iter().any(|listed| listed.covers(&path));
         !self.is_empty() && (path.opacity().is_some() || folded(path).any(is_listed))
     }
+
+    /// [WHD-6] Returns whether every server takes `path` for a listed one.
+    pub fn must_have(&self, path: &ApiPath<'_>) -> bool {
+        let is_listed = |path: Vec<String>| self.0.iter().any(|listed| listed.covers(&path));
+        !self.is_empty() && path.opacity().is_none() && folded(path).all(is_listed)
+    }
 }
 
 impl Listed {
@@ -100,6 +106,21 @@ const ANY: &str = "*";
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_with_another_reading_is_not_certain() {
+        // [WHD-6]
+        let list = PathList::new(&["/vault*"]).unwrap();
+        for (path, is_certain) in
+            [("/vault", true), ("/vault/db", true), ("/login", false), ("/vault/%2E%2E%2Fa", false)]
+        {
+            assert_eq!(
+                list.must_have(&ApiPath::parse_maybe_opaque(path).unwrap()),
+                is_certain,
+                "{path}"
+            );
+        }
+    }
 
     #[test]
     fn every_spelling_of_a_listed_path_matches() {

@@ -11,6 +11,7 @@ use crate::core::RedactedLayer;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::frame::{Frame, FrameReader};
 use crate::hash::Digest;
+use crate::journal::masked::{Masked, MaskedCheck};
 use crate::journal::record::Record;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
@@ -35,11 +36,14 @@ pub struct MessageReader {
     written: u32,
     /// Whether a record had neither content nor cores, so that the chain cannot be followed.
     lost: bool,
+    /// The MASKED frames of `links`.
+    masked: Vec<Masked>,
+    masked_check: MaskedCheck,
 }
 
 impl MessageReader {
     /// Creates a reader. `sealers` are the keys that may have sealed the message.
-    pub const fn new(sealers: Vec<PublicKey>) -> Self {
+    pub fn new(sealers: Vec<PublicKey>) -> Self {
         Self {
             sealers,
             chain: Chain::EMPTY,
@@ -50,6 +54,8 @@ impl MessageReader {
             is_body_unread: false,
             written: 0,
             lost: false,
+            masked: Vec::new(),
+            masked_check: MaskedCheck::default(),
         }
     }
 
@@ -84,7 +90,9 @@ impl MessageReader {
             return Ok(());
         };
         let (before, mut expected_cores) = (self.links.len(), BytesMut::new());
-        for link in read_links(frames, self.chain.length())? {
+        let (masked, frames) = Masked::split(frames)?;
+        let first = self.chain.length();
+        for link in read_links(frames, first)? {
             let head = self.chain.push(&link)?;
             self.heads.take_if(|heads| heads.len() as u64 >= limits::HEADS_MAX);
             if let Some(heads) = &mut self.heads {
@@ -109,6 +117,9 @@ impl MessageReader {
         if !is_sealed || length != entry.layers || !is_whole {
             return Err(RecordError::OtherSeal);
         }
+        let readable = keys.has_content().then_some(&masked[..]);
+        self.masked_check.push(entry, first, &self.links[before..], readable)?;
+        self.masked.extend(masked);
         let Some(sealer) = sealer else { return Ok(()) };
         let seal = Seal { receipt: Some(receipt), ..Seal::new(sealer, entry.seal) };
         match entry.entry_type {
@@ -126,6 +137,7 @@ impl MessageReader {
     /// first add an inclusion proof. Call this after each record to hold only that one in memory.
     pub fn write_proof(&mut self, keys: Option<&KeyList>, out: &mut BytesMut) -> Option<Seal> {
         let links = take(&mut self.links);
+        self.masked.clear();
         if self.written == 0 && !links.is_empty() {
             StoredHeader::of(&links).encode(out);
         }
@@ -149,6 +161,16 @@ impl MessageReader {
     /// Returns the layers so far, except those that [`Self::write_proof`] has taken.
     pub fn links(&self) -> &[Link] {
         &self.links
+    }
+
+    /// Returns the MASKED frames of [`Self::links`].
+    pub fn masked(&self) -> &[Masked] {
+        &self.masked
+    }
+
+    /// Puts the masked texts into [`Self::links`]. These then make no valid proof.
+    pub fn show_masked(&mut self) {
+        Masked::show(&self.masked, &mut self.links, self.written);
     }
 
     #[doc(hidden)]
@@ -194,20 +216,31 @@ pub fn redacted(chain: &Chain, link: &Link) -> Link {
     }
 }
 
-/// Decodes `frames` into links. `number` is the position of the first one.
+/// Decodes `frames` into links, in which masked parts are withheld. `number` is the position of the first one.
 ///
 /// # Errors
 /// Returns [`RecordError`] if a frame is malformed or out of order.
 pub fn read_links(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> {
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX).after(number);
     let mut reader = FrameReader::new(0);
-    reader.push_bytes(frames);
+    reader.push_bytes(Masked::split(frames)?.1);
     let mut links = Vec::new();
     while let Some(frame) = reader.next_frame()? {
         if let Some(Part::Link(link)) = assembler.take(frame)? {
             links.push(*link);
         }
     }
+    Ok(links)
+}
+
+/// Like [`read_links`], with the texts of masked parts. The links then have other hashes.
+///
+/// # Errors
+/// Returns [`RecordError`] if a frame is malformed or out of order.
+pub fn read_shown(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> {
+    let (masked, frames) = Masked::split(frames)?;
+    let mut links = read_links(frames, number)?;
+    Masked::show(&masked, &mut links, number);
     Ok(links)
 }
 
@@ -233,4 +266,7 @@ pub enum RecordError {
     /// The layers, their cores or their count do not match the entry.
     #[error("the recorded layers do not match the seal")]
     OtherSeal,
+    /// A MASKED frame was changed, added or removed.
+    #[error("the masked text or its box does not match the layers")]
+    OtherMask,
 }

@@ -15,7 +15,7 @@ pub fn without_unknown_parts(file: &[u8]) -> Option<Bytes> {
     let frames = file.get(StoredHeader::LENGTH..)?;
     let is_unknown = |(frame, payload): (u64, &[u8])| {
         let items = split_seal(frame, payload).map_or(&[][..], |(_, items)| items);
-        FrameType(frame).name().is_none() || Parts(items).flatten().any(|it| !is_known_item(&it))
+        !is_known_frame(frame) || Parts(items).flatten().any(|it| !is_known_item(&it))
     };
     if !Parts(frames).flatten().any(is_unknown) {
         return None;
@@ -23,7 +23,7 @@ pub fn without_unknown_parts(file: &[u8]) -> Option<Bytes> {
     let mut out = BytesMut::from(&file[..file.len() - frames.len()]);
     for part in Parts(frames) {
         let (frame, payload) = part?;
-        if FrameType(frame).name().is_none() {
+        if !is_known_frame(frame) {
             continue;
         }
         let (head, items) = split_seal(frame, payload).unwrap_or((payload, &[]));
@@ -43,6 +43,11 @@ pub fn without_unknown_parts(file: &[u8]) -> Option<Bytes> {
 fn split_seal(frame: u64, payload: &[u8]) -> Option<(&[u8], &[u8])> {
     let is_seal = matches!(FrameType(frame), FrameType::SEAL | FrameType::INTERIM);
     payload.split_at_checked(32 + 32).filter(|_| is_seal)
+}
+
+/// [WHD-8] MASKED is unknown outside a journal.
+fn is_known_frame(frame: u64) -> bool {
+    FrameType(frame).name().is_some() && FrameType(frame) != FrameType::MASKED
 }
 
 fn is_known_item((number, _): &(u64, &[u8])) -> bool {

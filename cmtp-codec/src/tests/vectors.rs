@@ -19,6 +19,7 @@ mod inline;
 mod input;
 mod layers;
 mod log;
+mod masked;
 mod mcp;
 mod mesh;
 mod mesh_mutations;
@@ -109,6 +110,7 @@ files! {
     inline_proofs: "inline";
     mcp_routes: "mcp";
     door: "door";
+    masked_frames: "masked";
 }
 
 #[test]
@@ -424,6 +426,7 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "inline-header" => inline::header,
         "inline-token" => inline::token,
         "inline-response" => inline::response,
+        "masked" => masked::frames,
         "mcp-endpoint" => mcp::endpoint,
         "mcp-request" => mcp::request,
         "stamp-file" => stamps::file,
