@@ -91,7 +91,7 @@ fn check_row(call: &CallRow) {
     assert!(filter.after_row(Some(&api), call).is_none() || is_of_api);
 }
 
-const MAGIC: &[u8] = b"cmtp summary 2\n";
+const MAGIC: &[u8] = b"cmtp summary 3\n";
 const FIRST: u64 = 7;
 const KEYS: &[u8] = b"the keys of the records";
 const JOURNAL: &[u8] = b"the journal";

@@ -237,9 +237,14 @@ impl NodeArchive {
         })
     }
 
-    /// Returns whether a release with the first format of summaries has stored any.
+    /// Returns whether a release with an earlier format of summaries has stored any.
     pub(crate) fn has_older_summaries(&self) -> Result<bool, ArchiveError> {
-        Ok(!self.records.list_as("summaries", "", 1, |_| Some(()))?.is_empty())
+        for directory in ["summaries", "summaries-2"] {
+            if !self.records.list_as(directory, "", 1, |_| Some(()))?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Reads the head of a part, unless it is missing or unusable.

@@ -39,7 +39,7 @@ impl Part {
     /// The directory of the heads.
     pub(crate) const HEADS: &'static str = "heads";
     /// The directory of the summaries. Each of their formats has its own, so that releases can share a fleet.
-    pub(crate) const SUMMARIES: &'static str = "summaries-2";
+    pub(crate) const SUMMARIES: &'static str = "summaries-3";
 
     /// Returns the name of its object. Names sort by `end`, so one listing finds the part of an entry.
     pub fn name(self, shelf: Shelf) -> String {

@@ -110,10 +110,12 @@ fn batch_keys(target: &Fqmn, origin: &Layer, links: &[Link]) -> Option<Vec<Fqmn>
     let Some(serve) = links.iter().find(is_served).filter(|_| target.opcode() == Opcode::SW) else {
         return Some(Vec::new());
     };
-    // An HTTP service executes no batch, so its response may be withheld.
-    let is_http = links.iter().any(|link| link.http_subject().is_some());
-    let is_withheld = serve.layer().is_some_and(|it| !it.is_complete());
-    if is_http && is_withheld || !is_batch(origin, serve.layer().filter(|it| it.is_complete())?) {
+    // A service outside the node executes no batch, so its calls may be withheld or masked.
+    let is_dispatched = links.iter().any(|link| link.step() == Step::DISPATCH);
+    let is_withheld = serve.layer().is_some_and(|it| !it.is_complete() || !origin.is_complete());
+    if is_dispatched && is_withheld
+        || !is_batch(origin, serve.layer().filter(|it| it.is_complete())?)
+    {
         return Some(Vec::new());
     }
     let writes = batch::parse_recorded(target, origin.data()?).ok()?;

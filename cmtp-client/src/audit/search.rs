@@ -105,6 +105,13 @@ impl<'a> Scan<'a> {
         Self { text: self.text.map(RecordSearch::with_header_names), ..self }
     }
 
+    /// Also finds the secrets that the journal has in clear, so that they can be erased.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_secrets(self) -> Self {
+        Self { text: self.text.map(RecordSearch::with_secrets), ..self }
+    }
+
     /// Reads the record at `index`. Returns the request that it ends, if that began in the filter's
     /// period.
     ///

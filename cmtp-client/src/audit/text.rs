@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cmtp_base::text::spellings;
 use cmtp_codec::Link;
-use cmtp_codec::journal::{Record, read_links};
-use cmtp_view::{Extent, SearchBudget, SearchGap, TextSearch};
+use cmtp_codec::journal::{Record, read_shown};
+use cmtp_view::{Extent, MaskDepth, SearchBudget, SearchGap, TextSearch, mask_secrets};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
 ///
@@ -24,6 +24,7 @@ pub(crate) struct RecordSearch<'a> {
     unsearched: usize,
     is_in_fields: fn(&TextSearch, &Link) -> bool,
     budget: Option<SearchBudget>,
+    read: fn(u64, &Record) -> Option<Vec<Link>>,
 }
 
 #[derive(Debug)]
@@ -56,6 +57,7 @@ impl<'a> RecordSearch<'a> {
             unsearched: 0,
             is_in_fields: TextSearch::is_in_fields,
             budget: None,
+            read: readable_links,
         }
     }
 
@@ -72,6 +74,11 @@ impl<'a> RecordSearch<'a> {
         Self { is_in_fields, ..self }
     }
 
+    /// Also finds the secrets that the journal has in clear.
+    pub(super) fn with_secrets(self) -> Self {
+        Self { read: stored_links, ..self }
+    }
+
     pub(super) fn extent(self, extent: Extent) -> Self {
         Self { extent, ..self }
     }
@@ -82,13 +89,14 @@ impl<'a> RecordSearch<'a> {
 
     /// Returns a second search for the same text, which has read nothing.
     pub(super) fn again(&self) -> Self {
-        let Self { text, ignores_case, extent, is_in_fields, .. } = *self;
+        let Self { text, ignores_case, extent, is_in_fields, read, .. } = *self;
         let start = self.start.clone();
         Self {
             ignores_case,
             extent,
             start,
             is_in_fields,
+            read,
             budget: self.budget.clone(),
             ..Self::new(text)
         }
@@ -139,7 +147,7 @@ impl<'a> RecordSearch<'a> {
             is_unreadable: false,
             is_in_user: false,
         });
-        let own = if decoded.is_none() { readable_links(index, record) } else { None };
+        let own = if decoded.is_none() { (self.read)(index, record) } else { None };
         let links = decoded.or(own.as_deref());
         message.is_unreadable |= links.is_none();
         let mut is_found = false;
@@ -205,14 +213,21 @@ impl OpenMessage {
     }
 }
 
-/// Returns the layers of the record at `index`, or none if it is unreadable.
+/// Returns the layers of the record at `index` with the texts of masked parts, or none if it is unreadable.
 pub fn record_links(index: u64, record: &Record) -> Vec<Link> {
-    readable_links(index, record).unwrap_or_default()
+    stored_links(index, record).unwrap_or_default()
 }
 
+/// [WHD-11] Returns the layers for a search, which must not confirm a guess of a secret.
 pub(super) fn readable_links(index: u64, record: &Record) -> Option<Vec<Link>> {
+    let mut links = stored_links(index, record)?;
+    mask_secrets(&mut links, MaskDepth::Plain);
+    Some(links)
+}
+
+fn stored_links(index: u64, record: &Record) -> Option<Vec<Link>> {
     let content = record.hidden.content(&record.entry.seal)?;
-    read_links(content, u32::from(record.begin != index)).ok()
+    read_shown(content, u32::from(record.begin != index)).ok()
 }
 
 /// Eight compressed bodies of the largest size, or hundreds of streams of events.

@@ -273,6 +273,13 @@ impl<'a> BodyFormat<'a> {
     }
 }
 
+/// Returns the start of `body` without its content codings, unless none could be removed.
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) fn without_coding(body: &[u8], codings: &str) -> Option<Vec<u8>> {
+    let decoded = coding::decode(body, codings);
+    (!decoded.removed.is_empty()).then_some(decoded.bytes)
+}
+
 impl LayerFormat {
     pub(crate) fn of(layer: &Layer) -> Self {
         let values = |name: &'static str| {

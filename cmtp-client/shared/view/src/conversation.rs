@@ -17,6 +17,8 @@ use serde_json::{Value, json};
 pub use crate::conversation::decoder::Side;
 use crate::conversation::decoder::{Decoder, Protocol, has_messages};
 use crate::conversation::frames::Event;
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use crate::conversation::frames::payloads::Payloads;
 pub use crate::conversation::message::{DuplexMessage, MessageKind};
 pub use crate::conversation::search::{Extent, SearchBudget, SearchGap, Terms, TextSearch};
 pub(crate) use crate::conversation::search::{file_coding, folded};

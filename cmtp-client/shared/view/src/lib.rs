@@ -17,12 +17,15 @@ mod http;
 mod input;
 mod layers;
 mod limits;
+#[cfg(not(target_arch = "wasm32"))]
+mod masking;
 mod page;
 mod partial;
 mod postdated;
 mod proof;
 mod render;
 mod report;
+#[cfg(not(target_arch = "wasm32"))]
 mod secret_fields;
 mod service_error;
 mod status;
@@ -56,6 +59,9 @@ pub use crate::fit::fit;
 pub use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 pub use crate::input::Input;
 pub use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
+#[cfg(not(target_arch = "wasm32"))]
+#[doc(hidden)]
+pub use crate::masking::{MaskDepth, Masker, has_secret, mask_secrets};
 pub use crate::page::{
     ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
 };
@@ -67,8 +73,6 @@ pub use crate::proof::{
 };
 pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
-#[doc(hidden)]
-pub use crate::secret_fields::{mask_secrets, masked, secret_field_in, secret_field_in_request};
 pub use crate::service_error::service_error_text;
 pub use crate::status::StatusText;
 pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};

@@ -2,12 +2,12 @@
 
 use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::http::{ApiPath, Attribution, Door, Look, is_service_error};
-use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::journal::{Record, read_shown};
 use cmtp_codec::mesh::{self, FORWARDED_LAYERS, ForwardedTarget, PeerList};
 use cmtp_codec::team::Team;
 use cmtp_codec::{Body, Entry, Fqmn, Layer, Link, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Opcode, Status, Step, binding};
-use cmtp_view::{Cut, HttpRequest, SearchGap, is_http_dispatch};
+use cmtp_view::{Cut, HttpRequest, MaskDepth, SearchGap, is_http_dispatch, mask_secrets};
 
 use crate::audit::rows::request_user;
 use crate::audit::text::{Searched, record_links};
@@ -93,7 +93,8 @@ impl Request {
             Content::Redacted => record.hidden.cores(&entry.seal),
             _ => None,
         };
-        let links = frames.and_then(|frames| read_links(frames, 0).ok()).unwrap_or_default();
+        let mut links = frames.and_then(|frames| read_shown(frames, 0).ok()).unwrap_or_default();
+        mask_secrets(&mut links, MaskDepth::Fields);
         let is_damaged =
             links.is_empty() && matches!(content, Content::Readable | Content::Redacted);
         let origin = links.first().and_then(Link::layer);
@@ -155,7 +156,7 @@ impl Request {
             && self.links.len() == FORWARDED_LAYERS;
         if needs_layers {
             let frames = record.hidden.content(&record.entry.seal);
-            match frames.and_then(|frames| read_links(frames, FORWARDED_LAYERS as u32).ok()) {
+            match frames.and_then(|frames| read_shown(frames, FORWARDED_LAYERS as u32).ok()) {
                 Some(links) => self.links.extend(links),
                 None => self.content = Content::Damaged,
             }

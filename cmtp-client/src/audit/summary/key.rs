@@ -70,4 +70,4 @@ impl std::fmt::Debug for SummaryKey {
 
 /// Change the number with the encoding or the meaning of [`Rows`]. Nodes then rebuild the summaries on their disks.
 /// Those in an archive need a new directory.
-const MAGIC: &[u8] = b"cmtp summary 2\n";
+const MAGIC: &[u8] = b"cmtp summary 3\n";

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cmtp_codec::http::{Attribution, Secrets};
 use cmtp_codec::{Layer, Message};
 use cmtp_spec::{FieldIndex, LayerFlags};
-use cmtp_view::{secret_field_in, secret_field_in_request};
+use cmtp_view::has_secret;
 
 use crate::connection::streaming::Streaming;
 use crate::door::backend::https_stream::HttpsStream;
@@ -64,10 +64,7 @@ impl Received {
             Self::Complete(complete, _) => complete.view().serve_layer(),
             Self::Streamed(chunks, _) => chunks.head().ok(),
         };
-        SecretSides {
-            request: secret_field_in_request(origin).is_some(),
-            response: serve.and_then(|it| secret_field_in(it.data()?)).is_some(),
-        }
+        SecretSides { request: has_secret(origin), response: serve.is_some_and(has_secret) }
     }
 
     /// [DOR-34] Returns the user that the API has named to a node in this process.

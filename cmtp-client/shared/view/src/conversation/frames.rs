@@ -1,6 +1,9 @@
 //! An incremental parser for one direction of a call: WebSocket frames (RFC 6455 section 5), or gRPC's
 //! length-prefixed messages.
 
+#[cfg(not(target_arch = "wasm32"))]
+pub(super) mod payloads;
+
 use crate::conversation::decoder::{Protocol, Side};
 use crate::conversation::message::MessageKind;
 use crate::conversation::rules::{NOT_MINIMAL, Rules};

@@ -15,13 +15,13 @@ use cmtp_client::audit::search::Content;
 use cmtp_client::{Existing, audit, write_whole};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::{LogInclusion, Unverified};
-use cmtp_view::Exchange;
+use cmtp_view::{Exchange, MaskDepth, mask_secrets};
 
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::Source;
 use crate::commands::audit::show::find::{Found, Wanted, WantedAt, find, node_with};
 use crate::commands::audit::show::part::Part;
-use crate::commands::audit::show::view::View;
+use crate::commands::audit::show::view::{MASKED, View};
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal::{self, BodyOut};
@@ -97,7 +97,11 @@ impl Show {
         let archive = self.source.in_bucket()?.map(|it| bucket::only_node(&self.source.path, it));
         let mut seeker = archive.transpose()?.map(Seeker::new);
         let mut notes = Vec::new();
-        let found = find(&self.source, seeker.as_mut(), &wanted, &mut notes)?;
+        let mut found = find(&self.source, seeker.as_mut(), &wanted, &mut notes)?;
+        // A script may store the output of --body, such as a value of State.
+        for found in found.iter_mut().filter(|_| self.body.is_none()) {
+            found.is_masked |= mask_secrets(&mut found.links, MaskDepth::Decoded);
+        }
         if !notes.is_empty() && (self.save.is_some() || self.body.is_some()) {
             return Err(
                 anyhow!("--save and --body need a message, not the node's own entry").into()
@@ -215,6 +219,9 @@ fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {
     }
     if part.input.as_ref().is_some_and(cmtp_view::Input::may_be_incomplete) {
         terminal::say!("cmtp: warning: the input has no last piece, so it may be incomplete");
+    }
+    if found.is_masked {
+        terminal::say!("cmtp: warning: {MASKED}");
     }
     let mut out = BodyOut::new();
     out.write(part.body.as_deref().unwrap_or_default());

@@ -10,7 +10,7 @@ use cmtp_client::archive::{ArchiveError, Seeker, Start};
 use cmtp_client::audit::search::{Content, Names, Request};
 use cmtp_client::program::Progress;
 use cmtp_client::text::{self, PROOF_LINK};
-use cmtp_codec::journal::{Commit, MessageReader, Record, Sealers};
+use cmtp_codec::journal::{Commit, Masked, MessageReader, Record, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Frame, KeyList, Link};
 use cmtp_spec::EntryType;
@@ -25,8 +25,10 @@ use crate::terminal::say;
 /// A message whose records match their entries.
 pub(super) struct Found {
     pub(super) request: Request,
-    /// All layers that remain.
+    /// All layers that remain, with the texts of masked parts.
     pub(super) links: Vec<Link>,
+    /// Whether `*` replaces a secret in them.
+    pub(super) is_masked: bool,
     /// The message as a file, unless it has not ended or nothing remains of it.
     pub(super) stored: Option<Bytes>,
 }
@@ -269,13 +271,15 @@ impl Collector {
                     "no message starts at entry {begin}; run `cmtp audit verify`"
                 ))
             })?;
-            let links = reader.links().to_vec();
+            let mut links = reader.links().to_vec();
+            Masked::show(reader.masked(), &mut links, 0);
+            let is_masked = !reader.masked().is_empty();
             let mut file = BytesMut::new();
             let stored = reader.write_proof(self.keys.as_ref(), &mut file).map(|seal| {
                 Frame::Seal(Box::new(seal)).encode(&mut file);
                 file.freeze()
             });
-            Ok(Found { request, links, stored })
+            Ok(Found { request, links, is_masked, stored })
         });
         found.collect()
     }

@@ -58,6 +58,7 @@ impl View<'_> {
         view["replaced_headers"] =
             json!(self.call().replaced_headers().map(|it| Vec::from_iter(it.split(','))));
         view["withheld"] = json!(self.withheld());
+        view["masked"] = json!(self.found.is_masked);
         view["caveats"] = json!(self.caveats());
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
         self.exchange.inspect(|exchange| display::add_addresses(exchange, &mut view));
@@ -132,6 +133,7 @@ impl View<'_> {
             ("outcome", request.outcome().map(str::to_owned)),
             ("content", content.map(str::to_owned)),
             ("withheld", Some(self.withheld().join("; ")).filter(|it| !it.is_empty())),
+            ("masked", self.found.is_masked.then(|| MASKED.to_owned())),
             (
                 "omitted",
                 self.call().is_body_omitted().then(|| "the body of the API's error".to_owned()),
@@ -184,3 +186,5 @@ fn named(name: Option<&str>, did: PublicKey) -> String {
 const UNTRUSTED: &str = "consistent, not authentic: pass the node's DID with --pin; its operator prints it with `cmtpd did`";
 const MARKED: &str = "consistent, not authentic: its key was replaced as possibly compromised; \
     save it, and get a proof from the node: cmtp prove FILE URL";
+
+pub(super) const MASKED: &str = "* replaces each byte of a password or a token; the operator gets the whole proof with `cmtpd unmask`";
