@@ -27,7 +27,7 @@ use cmtp_codec::{
 use cmtp_spec::KeyUse;
 
 pub(crate) use crate::node_keys::current::CurrentKeys;
-pub(crate) use crate::node_keys::encrypted::Encrypted;
+pub(crate) use crate::node_keys::encrypted::{Encrypted, decrypt, encrypt};
 pub use crate::node_keys::error::{NodeKeysError, RootKeyError, RotateError};
 pub use crate::node_keys::http::HttpKey;
 use crate::node_keys::online::OnlineKeys;

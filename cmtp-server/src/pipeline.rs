@@ -24,8 +24,8 @@ pub(crate) mod handshake;
 pub(crate) mod in_node;
 mod judged;
 pub(crate) mod live;
+mod mask;
 pub(crate) mod metrics;
-mod notices;
 pub(crate) mod outlet;
 pub(crate) mod receipt;
 mod record;
@@ -95,7 +95,6 @@ pub(crate) struct Pipeline {
     /// The receipts of peers that were verified last.
     peer_statements: Arc<KnownStatements>,
     denials: Denials,
-    pub(crate) notices: notices::Notices,
     live: watch::Sender<Arc<LiveConfig>>,
 }
 
@@ -185,7 +184,6 @@ impl Pipeline {
             links,
             peer_statements: Arc::default(),
             denials: Denials::default(),
-            notices: notices::Notices::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
             budget: Budget::new(&limits),

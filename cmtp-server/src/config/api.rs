@@ -331,6 +331,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("journal-body-max", entry.journal_body_max.is_some()),
         ("withhold-request", entry.withhold_request.is_some()),
         ("withhold-response", entry.withhold_response.is_some()),
+        ("keep-secrets", entry.keep_secrets.is_some()),
         ("values", entry.values.is_some()),
         ("amounts", entry.amounts.is_some()),
         ("decimals", entry.decimals.is_some()),

@@ -149,6 +149,7 @@ fn check_api(entry: &RouteEntry, prefix: Option<&str>) -> Result<(), HttpRouteEr
         ("reads", &entry.reads),
         ("withhold-request", &entry.withhold_request),
         ("withhold-response", &entry.withhold_response),
+        ("keep-secrets", &entry.keep_secrets),
     ] {
         if !list.iter().flatten().all(is_path) {
             let expected = "expected paths without the prefix, such as \"/orders/get\" for PREFIX.orders.get, or \"/orders/*\"";

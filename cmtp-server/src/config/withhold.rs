@@ -10,11 +10,12 @@ use super::prefixes::Prefix;
 use super::route::RouteEntry;
 use super::{Config, HttpRouteError, NatsRoute, api_of};
 
-/// The keys `withhold-request` and `withhold-response` of an API route.
+/// The keys `withhold-request`, `withhold-response` and `keep-secrets` of an API route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WithheldPaths {
     request: PathList,
     response: PathList,
+    keep_secrets: PathList,
     mcp: Option<McpEndpoint>,
     /// The prefix of an API on NATS, written as a path.
     nats_prefix: Option<String>,
@@ -27,6 +28,8 @@ pub(crate) struct Withheld {
     pub(crate) response: bool,
     /// [HTP-52] The secret headers among the response's fields.
     pub(crate) secrets: bool,
+    /// [WHD-6] Whether nothing is masked in the other parts.
+    pub(crate) keeps_secrets: bool,
 }
 
 impl WithheldPaths {
@@ -53,6 +56,7 @@ impl WithheldPaths {
         Ok(Self {
             request: list("withhold-request", &entry.withhold_request)?,
             response: list("withhold-response", &entry.withhold_response)?,
+            keep_secrets: list("keep-secrets", &entry.keep_secrets)?,
             mcp,
             nats_prefix: None,
         })
@@ -67,10 +71,11 @@ impl WithheldPaths {
             |list: &PathList| (!list.is_empty()).then(|| list.items().map(str::to_owned).collect());
         entry.withhold_request = items(&self.request);
         entry.withhold_response = items(&self.response);
+        entry.keep_secrets = items(&self.keep_secrets);
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.request.is_empty() && self.response.is_empty()
+        self.request.is_empty() && self.response.is_empty() && self.keep_secrets.is_empty()
     }
 
     /// Returns what is withheld of a call to `path`.
@@ -103,7 +108,8 @@ impl WithheldPaths {
     fn listed(&self, path: &str) -> Withheld {
         let path = (!self.is_empty()).then(|| ApiPath::parse(path).ok()).flatten();
         let Some(path) = path else { return self.at_any_path() };
-        Withheld::sides(self.request.may_have(&path), self.response.may_have(&path))
+        let sides = Withheld::sides(self.request.may_have(&path), self.response.may_have(&path));
+        Withheld { keeps_secrets: self.keep_secrets.must_have(&path), ..sides }
     }
 
     /// [WHD-1] Returns what is withheld of a call whose path is invalid, and so may mean any.
@@ -129,7 +135,7 @@ impl Config {
 
 impl Withheld {
     pub(crate) const fn sides(request: bool, response: bool) -> Self {
-        Self { request, response, secrets: false }
+        Self { request, response, secrets: false, keeps_secrets: false }
     }
 
     pub(crate) const fn is_any(self) -> bool {
@@ -151,6 +157,7 @@ impl BitOr for Withheld {
             request: self.request || other.request,
             response: self.response || other.response,
             secrets: self.secrets || other.secrets,
+            keeps_secrets: self.keeps_secrets || other.keeps_secrets,
         }
     }
 }

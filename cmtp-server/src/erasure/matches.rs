@@ -57,7 +57,7 @@ impl Matches {
         };
         let mut journal = open(erasure)?;
         journal.skip_until(since);
-        let mut scan = Scan::new(&filter, journal.has_keys());
+        let mut scan = Scan::new(&filter, journal.has_keys()).with_secrets();
         let mut last_time = since;
         'commits: while let commits @ [_, ..] = &read_ahead(&mut journal, &scan)?[..] {
             scan.search_ahead(commits);

@@ -8,6 +8,7 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::{entropy, text};
 use cmtp_codec::SigningKey;
 use cmtp_codec::fleet::Pin;
+use cmtp_spec::binding;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -15,11 +16,13 @@ use jiff::tz::Offset;
 
 use crate::fleet::FleetError;
 use crate::node::fleet::Pace;
+use crate::node_keys::decrypt;
 use crate::node_keys::keyed_hash;
 
 /// The key that certifies nodes and signs rosters.
 pub struct FleetKey {
     key: SigningKey,
+    seed: [u8; 32],
     link_secret: [u8; 32],
     /// The silence of the first roster.
     pace: Pace,
@@ -71,7 +74,7 @@ impl FleetKey {
                 HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok()?;
             let link_secret =
                 keyed_hash(&hmac::Key::new(hmac::HMAC_SHA256, &seed), b"cmtpd/0 fleet links").0;
-            Some(Self { key: SigningKey::from_seed(&seed).ok()?, link_secret, pace, created })
+            Some(Self { key: SigningKey::from_seed(&seed).ok()?, seed, link_secret, pace, created })
         };
         parse().ok_or_else(|| {
             FleetError::KeyFile(format!("{}: not a file from `cmtpd fleet init`", path.display()))
@@ -81,6 +84,12 @@ impl FleetKey {
     /// Returns the fleet's ID.
     pub const fn id(&self) -> Pin {
         Pin::Fleet(self.key.public())
+    }
+
+    /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
+    #[doc(hidden)]
+    pub fn open_box(&self, boxed: &[u8]) -> Option<Vec<u8>> {
+        decrypt(&self.seed, &self.key.public(), binding::MASKED_INFO.as_bytes(), boxed)
     }
 
     pub(super) const fn signer(&self) -> &SigningKey {

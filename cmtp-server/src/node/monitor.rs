@@ -96,11 +96,9 @@ impl Monitor {
 
     /// Returns the full status report for the operator.
     pub(super) fn status(&self) -> NodeStatus {
-        // Any caller can cause a notice, so none reaches the health check or the metrics.
-        let notices = self.pipeline.notices.lines(&self.pipeline.live().routes, None);
         NodeStatus {
             trouble: self.trouble(),
-            warnings: [self.warnings(), notices].concat(),
+            warnings: self.warnings(),
             metrics: self.metrics_text(),
             peers: self.peers(),
             settings: self.settings(),

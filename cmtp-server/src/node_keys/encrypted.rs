@@ -4,6 +4,7 @@ use std::io;
 
 use aws_lc_rs::digest::{SHA512, digest};
 use cmtp_codec::PublicKey;
+use cmtp_spec::binding;
 use curve25519_dalek::edwards::CompressedEdwardsY;
 use data_encoding::BASE64;
 use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_CHACHA20_POLY1305 as SUITE;
@@ -19,22 +20,64 @@ pub(crate) struct Encrypted(String);
 
 impl Encrypted {
     pub(crate) fn to(node: &PublicKey, plain: &[u8]) -> io::Result<Self> {
-        let point = CompressedEdwardsY(node.0).decompress().ok_or(io::ErrorKind::InvalidInput)?;
-        let public = HpkePublicKey(point.to_montgomery().to_bytes().to_vec());
-        let (key, text) = SUITE.seal(INFO, &node.0, plain, &public).map_err(io::Error::other)?;
-        Ok(Self(BASE64.encode(&[key.0, text].concat())))
+        Ok(Self(BASE64.encode(&encrypt(node, INFO, plain)?)))
     }
 
     /// Returns `None` if it is damaged, or for another node.
     pub(crate) fn open(&self, root: &RootKey) -> Option<Vec<u8>> {
-        let bytes = BASE64.decode(self.0.as_bytes()).ok()?;
-        let (key, text) = bytes.split_at_checked(KEY_BYTES)?;
-        // The first half of the hash is the scalar of the Ed25519 key (RFC 8032, section 5.1.5).
-        let hash = digest(&SHA512, &root.seed());
-        let private = HpkePrivateKey::from(hash.as_ref().get(..KEY_BYTES)?.to_vec());
-        SUITE.open(&EncapsulatedSecret(key.to_vec()), INFO, &root.public().0, text, &private).ok()
+        decrypt(&root.seed(), &root.public(), INFO, &BASE64.decode(self.0.as_bytes()).ok()?)
     }
+}
+
+impl RootKey {
+    /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
+    #[doc(hidden)]
+    pub fn open_box(&self, boxed: &[u8]) -> Option<Vec<u8>> {
+        decrypt(&self.seed(), &self.public(), binding::MASKED_INFO.as_bytes(), boxed)
+    }
+}
+
+/// Returns the encapsulated key and the ciphertext, for the Ed25519 key `owner`.
+pub(crate) fn encrypt(owner: &PublicKey, info: &[u8], plain: &[u8]) -> io::Result<Vec<u8>> {
+    let point = CompressedEdwardsY(owner.0).decompress().ok_or(io::ErrorKind::InvalidInput)?;
+    let public = HpkePublicKey(point.to_montgomery().to_bytes().to_vec());
+    let (key, text) = SUITE.seal(info, &owner.0, plain, &public).map_err(io::Error::other)?;
+    Ok([key.0, text].concat())
+}
+
+/// Reverses [`encrypt`] with the `seed` of `owner`.
+pub(crate) fn decrypt(
+    seed: &[u8; 32],
+    owner: &PublicKey,
+    info: &[u8],
+    bytes: &[u8],
+) -> Option<Vec<u8>> {
+    let (key, text) = bytes.split_at_checked(KEY_BYTES)?;
+    // The first half of the hash is the scalar of the Ed25519 key (RFC 8032, section 5.1.5).
+    let hash = digest(&SHA512, seed);
+    let private = HpkePrivateKey::from(hash.as_ref().get(..KEY_BYTES)?.to_vec());
+    SUITE.open(&EncapsulatedSecret(key.to_vec()), info, &owner.0, text, &private).ok()
 }
 
 const INFO: &[u8] = b"cmtp/0 node secrets";
 const KEY_BYTES: usize = 32;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use data_encoding::HEXLOWER;
+
+    use super::*;
+
+    #[test]
+    fn the_root_key_opens_the_box_of_the_vectors() {
+        // [WHD-8]
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../cmtp-spec/vectors/masked.json");
+        let file: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+        let boxed = file["testGroups"][0]["tests"][0]["frames"][0]["box"].as_str().unwrap();
+        let root = RootKey::from_seed(std::array::from_fn(|at| at as u8)).unwrap();
+        let plain = root.open_box(&HEXLOWER.decode(boxed.as_bytes()).unwrap());
+        assert_eq!(plain, Some([&[7; 16][..], b"\x06pwd=ab"].concat()));
+    }
+}

@@ -154,6 +154,7 @@ impl<'a> Exchange<'a, '_> {
         self.response
             .withhold(Withheld { secrets: job.handling.has_secret_fields, ..Withheld::default() });
         let Some((subject, bus_auth)) = &job.handling.dispatch else { return Ok(()) };
+        self.response.start_masking().await?;
         let nats_subject = job.handling.nats_subject.take();
         let nats_subject = nats_subject.and_then(|it| Field::new(binding::NATS_SUBJECT, it).ok());
         let literals = targets.user_policies().into_iter().chain(nats_subject);

@@ -26,7 +26,7 @@ use crate::pipeline::resolve::resolve;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::{record, withhold};
 use crate::refusal::{CallEnd, Refusal};
-use crate::service::plan::{Needs, Role};
+use crate::service::plan::Needs;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 use crate::telemetry::AccessRecord;
@@ -66,13 +66,17 @@ impl Exchange<'_, '_> {
         // A request without a token gets no entry, and must not cost the readings of its path.
         if admission.token_accepted {
             self.response.withhold(withhold::of_request(live, origin, credentials.peer.is_some()));
+            self.response.set_request_secrets(self.secrets);
         }
 
         // Admit. The decision was made on the request's head.
         let admit = self.admit_layer(admission)?;
         let Ok(admitted) = &admission.outcome else {
-            self.response.append(admit)?;
             self.withhold_undispatched_body();
+            if admission.token_accepted {
+                Box::pin(self.response.start_masking_if_for_api()).await?;
+            }
+            self.response.append(admit)?;
             return self.response.finish_rejected(admission.token_accepted).await;
         };
         let mut targets = Targets {
@@ -99,8 +103,9 @@ impl Exchange<'_, '_> {
             self.response.append_resolved(target)?;
         }
         if let Some(refusal) = refusal {
-            self.response.reject(Step::RESOLVE, &refusal)?;
             self.withhold_undispatched_body();
+            Box::pin(self.response.start_masking_if_for_api()).await?;
+            self.response.reject(Step::RESOLVE, &refusal)?;
             return self.response.finish_rejected(true).await;
         }
         targets.resolved = resolved;
@@ -138,10 +143,6 @@ impl Exchange<'_, '_> {
             return Box::pin(run_duplex(self, &targets, job, work, claimed, settings, inlet)).await;
         }
         let outcome = self.run(&targets, &mut job, work).await?;
-        if route.has_role(Role::Api) {
-            let withheld = self.response.withheld();
-            self.pipeline.notices.check(origin, self.secrets, &outcome.reply, withheld);
-        }
         self.seal(&targets, &job, outcome, claimed).await
     }
 

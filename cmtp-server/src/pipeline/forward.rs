@@ -71,6 +71,7 @@ pub(super) async fn forward(
     if let Some(vouched) = vouched {
         forward = forward.with_private(entropy::salt()?, vouched);
     }
+    response.start_masking_if_for_api().await?;
     response.append_signed(&mut forward, live.keys.layer_key())?;
     let slot = pipeline.links.slot(&target.peer);
     let delivery = Delivery {

@@ -11,6 +11,7 @@ use cmtp_client::door::{JournalIndex, SealedPart};
 use cmtp_codec::http::Secrets;
 use cmtp_codec::input::SignedPiece;
 use cmtp_codec::journal::{Hidden, RecordError};
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::values;
 use cmtp_codec::{
     Chain, Digest, Field, Fqmn, Frame, Layer, Link, Name, PublicKey, Receipt, Seal, SigningKey,
@@ -19,6 +20,7 @@ use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Retry,
     Status, Step, binding,
 };
+use cmtp_view::BodyText;
 
 pub(super) use self::group::SegmentGroup;
 use crate::clock;
@@ -26,6 +28,7 @@ use crate::config::Withheld;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::mask::Masking;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::{MessageBuffer, Unsent};
@@ -54,6 +57,10 @@ pub(crate) struct ResponseBuilder<'a> {
     message: MessageBuffer,
     /// They precede the first layer on the stream, and are never journalled.
     secrets: Secrets,
+    /// The key that opens the boxes of masked parts.
+    box_owner: PublicKey,
+    /// The secret headers of a request that will be journalled.
+    request_secrets: Option<&'a Secrets>,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
     /// The account that journal entries are charged to.
@@ -103,6 +110,8 @@ impl<'a> ResponseBuilder<'a> {
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             secrets: Secrets::default(),
+            box_owner: live.config.fleet.as_ref().map_or_else(|| live.keys.public(), |it| it.id),
+            request_secrets: None,
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
@@ -172,6 +181,12 @@ impl<'a> ResponseBuilder<'a> {
         self.time = chain.core().map_or(0, |core| core.time);
         self.actor = self.ledger.journal.signing().layer_key().public();
         (self.message.chain, self.pieces, self.mode) = (chain, vec![intent], JournalMode::WAL);
+        self.message.first_unrecorded = chain.length();
+        // The intent has the whole request, so only the response is masked.
+        let is_for_api =
+            ForwardedTarget::of(self.origin).is_some_and(|it| it.inner.opcode() == Opcode::SW);
+        let masks = is_for_api && self.ledger.journal.takes_masked();
+        self.message.masking = masks.then(|| Box::new(Masking::new(self.box_owner, true, None)));
     }
 
     /// [MSH-23] Makes a rejection of this forwarded write final, unless a retry may succeed later.
@@ -241,8 +256,36 @@ impl<'a> ResponseBuilder<'a> {
         self.message.withheld = self.message.withheld | sides;
     }
 
-    pub(super) const fn withheld(&self) -> Withheld {
-        self.message.withheld
+    /// Sets the request's secret headers, which its response may repeat.
+    pub(super) const fn set_request_secrets(&mut self, secrets: &'a Secrets) {
+        self.request_secrets = Some(secrets);
+    }
+
+    /// [WHD-6] Masks the request and all later layers. Call this just before the layer that dispatches, forwards or
+    /// rejects the request, when the journal's share of its body is decided.
+    pub(crate) async fn start_masking(&mut self) -> Result<(), Fault> {
+        if self.message.withheld.keeps_secrets || !self.ledger.journal.takes_masked() {
+            return Ok(());
+        }
+        let is_forwarder = ForwardedTarget::is_opcode(self.opcode);
+        let masking = Box::new(Masking::new(self.box_owner, is_forwarder, self.request_secrets));
+        let bytes = masking_cost(self.origin);
+        if !self.offloads(bytes) {
+            return self.message.start_masking(masking, self.origin);
+        }
+        let origin = self.origin.clone();
+        let start = move |message: &mut MessageBuffer| message.start_masking(masking, &origin);
+        self.message.offload(self.offload, bytes, start).await
+    }
+
+    /// Like [`Self::start_masking`], for a request that may be for a service in the node. Audits need the bodies
+    /// of contract calls, and of the node's other families.
+    pub(crate) async fn start_masking_if_for_api(&mut self) -> Result<(), Fault> {
+        let forwarded = ForwardedTarget::of(self.origin).map(|it| it.inner.opcode());
+        match forwarded.unwrap_or(self.opcode) {
+            Opcode::S | Opcode::SW => self.start_masking().await,
+            _ => Ok(()),
+        }
     }
 
     /// [EXP-3] Keeps the stored message in a request for an export out of the journal, also if it is rejected.
@@ -299,7 +342,7 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Appends a layer that needs no verification, on another thread if its body is large.
     pub(crate) async fn append_large(&mut self, layer: Layer) -> Result<(), Fault> {
-        let bytes = layer.data().map_or(0, Bytes::len);
+        let bytes = masking_cost(&layer);
         if !self.offloads(bytes) {
             return self.append(layer);
         }
@@ -460,6 +503,7 @@ impl<'a> ResponseBuilder<'a> {
         refusal: Refusal,
         is_write: bool,
     ) -> Result<(), Fault> {
+        self.start_masking_if_for_api().await?;
         let flags = self.append_undispatched(layer, refusal, is_write)?;
         self.finish(EntryType::REFUSAL, flags).await?;
         self.flush().await
@@ -696,4 +740,13 @@ impl<'a> ResponseBuilder<'a> {
 fn requested_mode(origin: &Layer) -> JournalMode {
     let requested = origin.octet(FieldIndex::JOURNAL).map_or(JournalMode::NONE, JournalMode);
     requested.min(JournalMode::WAL)
+}
+
+/// Returns the bytes that masking `layer` may read. Deflate expands its input up to a thousand times.
+fn masking_cost(layer: &Layer) -> usize {
+    let bytes = layer.data().map_or(0, Bytes::len);
+    match layer.value(FieldIndex::CONTENT_ENCODING) {
+        Some(_) => bytes.max(bytes.saturating_mul(1000).min(BodyText::MAX)),
+        None => bytes,
+    }
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser, header_name, is_secret};
-use cmtp_codec::journal::read_links;
+use cmtp_codec::journal::{Masked, read_links};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Body, Digest, Field, Fqmn, Layer, Link, Private};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step, binding};
@@ -83,6 +83,7 @@ pub(super) fn names_user(origin: &Layer) -> bool {
 pub(super) fn stored_frames(
     frames: Bytes,
     first: u32,
+    masked: &[Masked],
     withheld: Withheld,
     status: Status,
 ) -> Result<BytesMut, Fault> {
@@ -91,28 +92,34 @@ pub(super) fn stored_frames(
         Fault::Internal
     })?;
     let mut stored = BytesMut::new();
-    for mut link in links {
+    // [WHD-8] MASKED frames come first.
+    masked.iter().filter(|it| !it.boxed.is_empty()).for_each(|frame| frame.encode(&mut stored));
+    for (number, mut link) in (first..).zip(links) {
         if let Link::Layer(layer) = &mut link {
-            match layer.step {
-                Step::ORIGIN | Step::INPUT if withheld.request => {
-                    withhold(layer, stays_in_request);
-                }
-                Step::ORIGIN if withheld.response => withhold_fields(layer, has_no_entity_tag),
-                Step::SERVE | Step::SEGMENT if withheld.has_response(status.0) => {
-                    withhold(layer, stays_in_response);
-                }
-                // [HTP-52]
-                Step::SERVE if withheld.secrets => {
-                    let is_secret = |it: &&Private| !it.field().is_some_and(is_no_secret_header);
-                    layer.private.iter().filter(is_secret).for_each(withheld_secrets::remember);
-                    withhold_fields(layer, is_no_secret_header);
-                }
-                _ => {}
-            }
+            withhold_listed(layer, withheld, status);
+            masked.iter().filter(|it| it.layer == number).for_each(|it| it.withhold(layer));
         }
         link.encode(&mut stored);
     }
     Ok(stored)
+}
+
+/// Withholds the parts of `layer` that the route lists.
+pub(super) fn withhold_listed(layer: &mut Layer, withheld: Withheld, status: Status) {
+    match layer.step {
+        Step::ORIGIN | Step::INPUT if withheld.request => withhold(layer, stays_in_request),
+        Step::ORIGIN if withheld.response => withhold_fields(layer, has_no_entity_tag),
+        Step::SERVE | Step::SEGMENT if withheld.has_response(status.0) => {
+            withhold(layer, stays_in_response);
+        }
+        // [HTP-52]
+        Step::SERVE if withheld.secrets => {
+            let is_secret = |it: &&Private| !it.field().is_some_and(is_no_secret_header);
+            layer.private.iter().filter(is_secret).for_each(withheld_secrets::remember);
+            withhold_fields(layer, is_no_secret_header);
+        }
+        _ => {}
+    }
 }
 
 /// [WHD-3] Replaces the body and the private fields by their hashes, and so drops their salts.

@@ -54,4 +54,8 @@ pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatu
 pub(crate) use crate::storage::cluster::succession::BetterLeader;
 
 /// The highest format level of Raft entries and member messages that this release can apply.
-pub(crate) const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 6;
+/// [CLU-31] The level from which the team and the settings may change.
+const CHANGES_LEVEL: u32 = 5;
+/// [WHD-13] The level from which records may have MASKED frames.
+const MASKED_LEVEL: u32 = 6;

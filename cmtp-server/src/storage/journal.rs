@@ -74,6 +74,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::share::pool::Account;
+use crate::storage::cluster::Epoch;
 use crate::storage::index::{Damage, Index, Row};
 use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::condition::Condition;
@@ -123,6 +124,8 @@ pub(crate) struct Journal {
     lock: Mutex<Option<File>>,
     /// A number that changes after each erasure and each start. Expiry does not change it.
     pub(crate) erasure_mark: AtomicU64,
+    /// Set for the leader of a cluster.
+    epoch: Option<Epoch>,
 }
 
 /// An entry's index and its time, in microseconds since 1970.
@@ -486,6 +489,11 @@ pub(crate) enum JournalError {
 }
 
 impl Journal {
+    /// [WHD-13] Returns whether its records may have MASKED frames.
+    pub(crate) fn takes_masked(&self) -> bool {
+        self.epoch.as_ref().is_none_or(Epoch::reads_masked)
+    }
+
     /// Journals a piece. In mode `wal`, it is durable when the future resolves.
     pub(crate) fn record(
         &self,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use cmtp_base::entropy;
-use cmtp_codec::journal::{Record, RecordError, read_links};
+use cmtp_codec::journal::{Masked, MaskedDigest, Record, RecordError, read_links};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Chain, Core, Digest, Entry, Layer, Link, PublicKey, Receipt, RedactedLayer};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, LayerFlags, Opcode, Status, Step};
@@ -221,7 +221,7 @@ impl Ledger {
         let is_open = (piece.entry.entry_type, piece.entry.opcode)
             == (EntryType::INTENT, Opcode::PW)
             && !is_restored
-            && piece.hidden.keys.has_content()
+            && has_whole_request(&piece)
             && unfinished::segments(self.writes.index(), intent).ok()?.is_empty();
         is_open.then_some((intent, piece))
     }
@@ -332,10 +332,47 @@ impl Ledger {
                 unchecked.mark(check)
             });
         }
+        let unnamed = self.unnamed_masked(pieces, is_forwarded).take_field();
+        if let Some(last) = layers.last_mut() {
+            last.public.extend(unnamed);
+        }
         let message = UnclosedMessage { begin, last: &piece.entry, core };
         let draft = closing(message, key, &layers, entry_type, flags)?;
         Ok(self.journal.record(draft).await?.index)
     }
+
+    /// [WHD-9] Returns the digest of the MASKED frames after the last layer in `pieces` that could name them.
+    fn unnamed_masked(&self, pieces: &[u64], is_forwarded: bool) -> MaskedDigest {
+        let mut unnamed = Vec::new();
+        for index in pieces.iter().rev() {
+            let read = || {
+                let piece = self.journal.piece(*index).ok()?;
+                let (masked, frames) =
+                    Masked::split(piece.hidden.content(&piece.entry.seal)?).ok()?;
+                let links = read_links(frames, u32::from(piece.begin != *index)).ok()?;
+                Some((masked, (0..piece.entry.layers).rev().zip(links.into_iter().rev())))
+            };
+            let Some((masked, mut links)) = read() else { break };
+            let naming = links.find(|(number, link)| {
+                MaskedDigest::is_named_in(is_forwarded, *number, link.step())
+            });
+            let is_later =
+                |it: &Masked| naming.as_ref().is_none_or(|(number, _)| it.layer > *number);
+            unnamed.extend(masked.into_iter().rev().filter(is_later));
+            if naming.is_some() {
+                break;
+            }
+        }
+        let mut digest = MaskedDigest::default();
+        unnamed.iter().rev().for_each(|frame| digest.push(frame));
+        digest
+    }
+}
+
+/// [WHD-13] Returns whether an intent has all of its request, which a masked one does not.
+fn has_whole_request(intent: &Record) -> bool {
+    let content = intent.hidden.content(&intent.entry.seal);
+    content.is_some_and(|it| Masked::split(it).is_ok_and(|(masked, _)| masked.is_empty()))
 }
 
 /// Returns the core of a piece's last layer. `is_first` is whether the piece starts its message.

@@ -40,6 +40,7 @@ mod status;
 mod tcp;
 mod team;
 mod terminal;
+mod unmask;
 mod witness;
 
 use std::process::ExitCode;
@@ -125,6 +126,7 @@ enum Command {
     Restore(restore::Restore),
     Journal(journal::Journal),
     Erase(Box<erase::Erase>),
+    Unmask(unmask::Unmask),
     Sessions(sessions::Sessions),
     Revoke(revoke::Revoke),
     Keys(keys::KeysCommand),
@@ -154,7 +156,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
             "demo",
         ],
     ),
-    ("Maintenance commands", &["backup", "restore", "erase", "keys", "journal"]),
+    ("Maintenance commands", &["backup", "restore", "erase", "unmask", "keys", "journal"]),
     ("Access commands", &["member", "issuer", "grant", "sessions", "revoke"]),
     ("Network commands", &["cluster", "fleet", "peer", "door", "witness"]),
     ("Other commands", &["mine", "bench", "man", "completions"]),
@@ -228,6 +230,7 @@ fn main() -> ExitCode {
         Command::Restore(restore) => restore.run(),
         Command::Journal(journal) => journal.run(),
         Command::Erase(erase) => erase.run(),
+        Command::Unmask(unmask) => unmask.run(),
         Command::Revoke(revoke) => revoke.run(),
         Command::Keys(keys) => keys.run(),
         Command::Peer(peer) => peer.run(),

@@ -41,7 +41,7 @@ pub(super) async fn download(
     part: Option<usize>,
 ) -> Result<Response, Problem> {
     let account = Arc::clone(look.entry.account());
-    let proof = open_in_turn(&account, async move { proof.read(false).await }).await?;
+    let proof = open_in_turn(&account, async move { proof.shown().read(false).await }).await?;
     let mut pieces = Pieces {
         side,
         links: Links::new(&proof.start),

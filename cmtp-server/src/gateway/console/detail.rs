@@ -1,10 +1,12 @@
 //! One call as the console's page shows it.
 
 use axum::response::Response;
+use bytes::Bytes;
 use cmtp_client::door::Problem;
-use cmtp_codec::{Digest, ProcessVerdict};
+use cmtp_codec::{Digest, Link, ProcessVerdict};
 use cmtp_view::{
-    Expectations, SavedFile, article, evaluate, mask_secrets, matches_html, unverified_article,
+    Expectations, MaskDepth, SavedFile, article, evaluate, mask_secrets, matches_html,
+    unverified_article,
 };
 use data_encoding::BASE64;
 use serde_json::{Value, json};
@@ -23,8 +25,19 @@ pub(super) async fn describe(
     words: &[String],
 ) -> Result<Response, Problem> {
     let account = look.entry.account();
+    let shown = proof.clone().shown();
     let proof = open_in_turn(account, async move { proof.read(is_open).await }).await?;
     let (Proof { node, file_name, start, .. }, is_whole) = gather(proof, READ_MAX, account).await?;
+    // The proof has only the hashes of masked parts, and so may be far smaller than their texts.
+    let is_complete = |link: &Link| link.layer().is_none_or(|it| it.is_complete());
+    let stored = links_of(&start)?;
+    let mut texts = None;
+    if !stored.iter().all(is_complete) {
+        let shown = open_in_turn(account, async move { shown.read(is_open).await }).await?;
+        let (shown, has_all) = gather(shown, READ_MAX, account).await?;
+        texts = Some((links_of(&shown.start)?, has_all));
+    }
+    let is_whole = is_whole && texts.as_ref().is_none_or(|(_, has_all)| *has_all);
     // The response has a small proof, and so pays for its read.
     let is_small = start.len() <= PAGE_MAX;
     if !is_small {
@@ -33,10 +46,14 @@ pub(super) async fn describe(
     let mut call = json!({ "words": words, "is_open": is_open });
     let words = words.to_vec();
     let render = move || -> Result<Value, Problem> {
+        let texts = texts.map(|(links, _)| links).filter(|it| *it != stored);
+        let has_texts = texts.is_some();
+        let mut links = texts.unwrap_or(stored);
+        call["masked"] = json!(mask_secrets(&mut links, MaskDepth::Decoded) || has_texts);
         let verify = || evaluate(start.clone(), &Expectations::of_node(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
             let mut replay = exchange.replay.into_inner();
-            call["masked"] = json!(mask_secrets(&mut replay.message.links));
+            replay.message.links = links;
             // A later download may have a newer checkpoint, and so another hash than the page shows.
             let file = is_small.then(|| SavedFile { name: file_name, digest: Digest::of(&start) });
             call["file"] = json!(
@@ -48,10 +65,6 @@ pub(super) async fn describe(
                 json!(matches!(replay.process, ProcessVerdict::Breaks(_)).then_some(BREAKS_RULES));
             return Ok(call);
         }
-        let mut reader = Links::new(&start);
-        let mut links =
-            std::iter::from_fn(|| reader.next().transpose()).collect::<Result<Vec<_>, _>>()?;
-        call["masked"] = json!(mask_secrets(&mut links));
         // A write that has no response yet has no sealed layer.
         call["article"] = json!((!links.is_empty()).then(|| unverified_article(&links)));
         call["matches"] = json!(matches_html(&links, &words));
@@ -63,6 +76,11 @@ pub(super) async fn describe(
         Ok(call)
     };
     Ok(json_response(&worker::run_locally(&look.entry, render).await??))
+}
+
+fn links_of(start: &Bytes) -> Result<Vec<Link>, Problem> {
+    let mut reader = Links::new(start);
+    std::iter::from_fn(|| reader.next().transpose()).collect()
 }
 
 /// The page shows only the start of a larger proof.

@@ -2,7 +2,7 @@
 
 use cmtp_client::audit::search::csv;
 use cmtp_client::audit::summary::Sender;
-use cmtp_view::{masked, value};
+use cmtp_view::value;
 use serde_json::{Map, Value, json};
 
 use crate::gateway::console::look::Look;
@@ -10,12 +10,11 @@ use crate::gateway::console::missing::MissingNode;
 use crate::gateway::console::selection::{Listed, Skipped};
 
 impl Listed {
-    /// Returns an object with the members [`COLUMNS`], `reason` if the call was not fully searched, and `masked`
-    /// if its query has a password or a token. `member` is the name of a caller who is in the team.
+    /// Returns an object with the members [`COLUMNS`], and `reason` if the call was not fully searched.
+    /// `member` is the name of a caller who is in the team.
     pub(super) fn json(&self, look: &Look) -> Value {
         let mut members = Map::from_iter(COLUMNS.map(str::to_owned).into_iter().zip(values(self)));
         members.extend(self.unsearched.clone().map(|it| ("reason".to_owned(), it.into())));
-        members.extend(self.is_masked().then(|| ("masked".to_owned(), true.into())));
         members.extend(self.member(look).map(|it| ("member".to_owned(), it.into())));
         members.into()
     }
@@ -30,14 +29,8 @@ impl Listed {
     /// Returns a record with `note`, or else with the reason that the call was not fully searched.
     pub(super) fn csv(&self, note: Option<String>) -> String {
         let unsearched = || Some(format!("may not match: {}", self.unsearched.as_ref()?));
-        let notes =
-            note.or_else(unsearched).into_iter().chain(self.is_masked().then(|| MASKED.to_owned()));
-        let note = Some(Vec::from_iter(notes).join("; ")).filter(|it| !it.is_empty());
+        let note = note.or_else(unsearched);
         csv::record(&[&values(self)[..], &[json!(note)]].concat())
-    }
-
-    fn is_masked(&self) -> bool {
-        self.row.start.as_ref().is_some_and(|it| masked(&it.path) != it.path)
     }
 }
 
@@ -87,7 +80,7 @@ fn values(call: &Listed) -> [Value; COLUMNS.len()] {
         json!(row.user()),
         json!(caller),
         json!(start.map(|it| &it.method)),
-        json!(start.map(|it| masked(&it.path))),
+        json!(start.map(|it| &it.path)),
         json!(Some(row.response_status().0).filter(|status| *status != 0)),
         json!(row.outcome()),
         json!(row.duration().map(|micros| micros as f64 / 1000.0)),
@@ -97,7 +90,6 @@ fn values(call: &Listed) -> [Value; COLUMNS.len()] {
     ]
 }
 
-const MASKED: &str = "a password or a token is masked here; the proof and a search still have it";
 const COLUMNS: [&str; 12] = [
     "time",
     "id",

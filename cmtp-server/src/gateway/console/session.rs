@@ -80,7 +80,6 @@ fn describe(current: &Current, viewer: &Viewer, tab: &Tab, url: Option<&str>) ->
     let bases = Vec::from_iter(
         all.into_iter().chain(own).map(|(base, since)| (views_at(&base), base, since)),
     );
-    let notices = &current.node.pipeline().notices;
     let with = |view: &str| bases.iter().find(|(views, ..)| views.contains(&view));
     with("calls").or_else(|| with("usage")).map(|(views, base, since)| {
         json!({
@@ -88,7 +87,6 @@ fn describe(current: &Current, viewer: &Viewer, tab: &Tab, url: Option<&str>) ->
             "name": tab.name(),
             "general": current.live.config.general_tabs().iter().any(|it| it == tab.name()),
             "url": url,
-            "notices": since.is_none().then(|| notices.lines(&current.live.routes, Some(tab.name()))),
             "source": if names_users { Attribution::API } else { DoorUser::API_KEY },
             "views": views,
             "base": base,

@@ -34,20 +34,21 @@ use crate::gateway::users::api_credential::ApiCredential;
 use crate::node::Node;
 
 /// The proofs of one API's calls.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct JournalProofs {
     node: Arc<InProcess>,
     api: ApiName,
 }
 
 /// The proof of one call, whose reader the console has authorized.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct CallProof {
     proofs: JournalProofs,
     id: [u8; 16],
     begin: u64,
     /// The number and the archive of its node, unless that is this one.
     other: Option<(u32, Arc<ArchiveReader>)>,
+    is_shown: bool,
 }
 
 impl JournalProofs {
@@ -79,7 +80,17 @@ impl JournalProofs {
         let user = Some(holder.user.to_owned());
         Self::read_link(
             &current,
-            Query { link, from, until, user, credentials, api, allows_partial, reader: None },
+            Query {
+                link,
+                from,
+                until,
+                user,
+                credentials,
+                api,
+                allows_partial,
+                reader: None,
+                is_shown: false,
+            },
         )
         .await
     }
@@ -91,7 +102,7 @@ impl JournalProofs {
         begin: u64,
         other: Option<(u32, Arc<ArchiveReader>)>,
     ) -> CallProof {
-        CallProof { proofs: self, id, begin, other }
+        CallProof { proofs: self, id, begin, other, is_shown: false }
     }
 
     async fn read_link(current: &Current, query: Query) -> Result<Proof, Problem> {
@@ -205,6 +216,11 @@ impl ProofSource for JournalProofs {
 }
 
 impl CallProof {
+    /// Reads the texts of masked parts in place of their hashes. The result is for a display, and does not verify.
+    pub(crate) fn shown(self) -> Self {
+        Self { is_shown: true, ..self }
+    }
+
     pub(crate) async fn read(&self, allows_partial: bool) -> Result<Proof, Problem> {
         let current = self.proofs.node.latest()?;
         let log = current.node.pipeline().ledger.journal.log_number();
@@ -218,6 +234,7 @@ impl CallProof {
             credentials: Vec::new(),
             api: None,
             allows_partial,
+            is_shown: self.is_shown,
         };
         JournalProofs::read_link(&current, query).await
     }

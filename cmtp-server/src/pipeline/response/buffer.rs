@@ -5,13 +5,16 @@ use std::mem;
 use bytes::{Buf, Bytes, BytesMut};
 use cmtp_client::door::SealedPart;
 use cmtp_codec::http::Secrets;
-use cmtp_codec::journal::Hidden;
-use cmtp_codec::{Body, Chain, Digest, Frame, Layer, Link, RedactedLayer, Seal, SigningKey};
-use cmtp_spec::Status;
+use cmtp_codec::journal::{Hidden, Masked, MaskedDigest};
+use cmtp_codec::{
+    Body, Chain, DecodeErrorKind, Digest, Frame, Layer, Link, RedactedLayer, Seal, SigningKey,
+};
+use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
 
 use crate::config::Withheld;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::mask::{Masking, Placement, Prepared};
 use crate::pipeline::withhold::stored_frames;
 use crate::service::{Dispatched, Served};
 use crate::share::offload::Offload;
@@ -39,8 +42,12 @@ pub(super) struct MessageBuffer {
     pub(super) allowance: Option<u64>,
     /// The sides whose content the journal does not get.
     pub(super) withheld: Withheld,
+    /// Whether the journal gets only the hash of the origin's body.
+    withholds_origin_body: bool,
+    /// Set once the request is masked.
+    pub(super) masking: Option<Box<Masking>>,
     /// The number of the first layer that is not journalled yet.
-    first_unrecorded: u32,
+    pub(super) first_unrecorded: u32,
     after_dispatch: Option<Box<RewindPoint>>,
     /// The unsent layers, if the caller gets those instead of frames.
     links: Option<Vec<Link>>,
@@ -86,6 +93,8 @@ impl MessageBuffer {
         self.status = later.status;
         self.allowance = later.allowance;
         self.withheld = later.withheld;
+        self.masking.clone_from(&later.masking);
+        self.masking.iter_mut().for_each(|it| it.frames.clear());
         self.first_unrecorded = later.chain.length();
         if later.withholds_bodies {
             self.withhold_bodies();
@@ -106,6 +115,8 @@ impl MessageBuffer {
             withholds_bodies: false,
             allowance: None,
             withheld: Withheld::default(),
+            withholds_origin_body: false,
+            masking: None,
             first_unrecorded: 0,
             links: None,
             seal: None,
@@ -152,9 +163,59 @@ impl MessageBuffer {
         })
     }
 
-    /// Appends one of the node's own layers.
-    pub(super) fn append(&mut self, layer: Layer) -> Result<(), Fault> {
+    /// Masks the `origin`, and all layers from now on. Nothing may be journalled yet.
+    pub(super) fn start_masking(
+        &mut self,
+        mut masking: Box<Masking>,
+        origin: &Layer,
+    ) -> Result<(), Fault> {
+        let place = Placement {
+            number: 0,
+            stores_body: !self.withholds_origin_body,
+            ..self.placement(origin)
+        };
+        let prepared = masking.mask(origin, place)?;
+        masking.accept(prepared);
+        self.masking = Some(masking);
+        Ok(())
+    }
+
+    fn placement(&self, layer: &Layer) -> Placement {
+        let length = layer.data().map_or(0, |it| it.len() as u64);
+        Placement {
+            number: self.chain.length(),
+            withheld: self.withheld,
+            status: if layer.status == Status::NONE { self.status } else { layer.status },
+            stores_body: !self.withholds_bodies && self.allowance.is_none_or(|it| it >= length),
+            is_named: true,
+            is_repeated: layer.step == Step::SERVE && self.first_unrecorded > 0,
+        }
+    }
+
+    fn mask_and_name(&mut self, layer: &mut Layer) -> Result<Option<Prepared>, Fault> {
+        let place = self.placement(layer);
+        self.masking.as_mut().map(|it| it.mask_and_name(layer, place)).transpose()
+    }
+
+    fn accept_masked(&mut self, prepared: Option<Prepared>) {
+        if let Some((masking, prepared)) = self.masking.as_mut().zip(prepared) {
+            masking.accept(prepared);
+        }
+    }
+
+    fn masked(&self) -> &[Masked] {
+        self.masking.as_ref().map_or(&[], |it| &it.frames)
+    }
+
+    /// Appends one of the node's own layers, or of its peer's.
+    pub(super) fn append(&mut self, mut layer: Layer) -> Result<(), Fault> {
+        let prepared = self.mask_and_name(&mut layer)?;
+        self.append_masked(layer, prepared)
+    }
+
+    fn append_masked(&mut self, layer: Layer, prepared: Option<Prepared>) -> Result<(), Fault> {
         self.chain.append(&layer)?;
+        self.accept_masked(prepared);
         self.store(&layer);
         self.keep(|| layer);
         Ok(())
@@ -166,10 +227,13 @@ impl MessageBuffer {
         mut layer: Layer,
         stored: Option<Body>,
     ) -> Result<(), Fault> {
+        let sent = layer.clone();
+        layer.body = stored.unwrap_or(layer.body);
+        let place = Placement { stores_body: true, ..self.placement(&layer) };
+        let prepared = self.masking.as_mut().map(|it| it.mask(&layer, place)).transpose()?;
         self.start_own_copy();
         let mut copy = self.own_copy.take();
-        let appended = self.append(layer.clone());
-        layer.body = stored.unwrap_or(layer.body);
+        let appended = self.append_masked(sent, prepared);
         if let (Some(copy), Ok(())) = (&mut copy, &appended) {
             copy.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
             layer.encode(copy);
@@ -184,7 +248,9 @@ impl MessageBuffer {
         layer: &mut Layer,
         key: &SigningKey,
     ) -> Result<(), Fault> {
+        let prepared = self.mask_and_name(layer)?;
         self.chain.append_signed(layer, key)?;
+        self.accept_masked(prepared);
         self.store(layer);
         self.keep(|| layer.clone());
         Ok(())
@@ -197,6 +263,16 @@ impl MessageBuffer {
         if !continues {
             return Err(Fault::Internal);
         }
+        let layer = answer.layer();
+        // [WHD-9] An audit would take the field for the node's.
+        if MaskedDigest::field_in(layer).is_some() {
+            return Err(DecodeErrorKind::Unexpected.into());
+        }
+        // Only the commit layer of a write can follow.
+        let is_named = self.first_unrecorded > 0 && !layer.refuses();
+        let place = Placement { is_named, ..self.placement(layer) };
+        let prepared = self.masking.as_mut().map(|it| it.mask(layer, place)).transpose()?;
+        self.accept_masked(prepared);
         self.chain = chain;
         self.store(answer.layer());
         self.keep(|| answer.layer().clone());
@@ -219,7 +295,7 @@ impl MessageBuffer {
 
     /// Converts the unjournalled frames and their cores to the journal's stored form, under `seal`.
     pub(super) fn hide(&self, seal: &Digest) -> Result<Hidden, Fault> {
-        if !self.withheld.is_any() {
+        if !self.withheld.is_any() && self.masked().is_empty() {
             return Ok(hide(&self.cores, self.unrecorded(), seal)?);
         }
         let frames = Bytes::copy_from_slice(self.unrecorded());
@@ -229,7 +305,7 @@ impl MessageBuffer {
     /// Like [`Self::hide`] and [`Self::recorded`], without a copy. Only for a [`Self::continuation`].
     pub(super) fn take_hidden(&mut self, seal: &Digest) -> Result<Hidden, Fault> {
         let mut content = mem::take(self.own_copy.as_mut().unwrap_or(&mut self.frames));
-        if self.withheld.is_any() {
+        if self.withheld.is_any() || !self.masked().is_empty() {
             content = self.stored(content.freeze())?;
         }
         let hidden = hide_in_place(&self.cores, content, seal)?;
@@ -239,7 +315,7 @@ impl MessageBuffer {
 
     /// Returns the unjournalled `frames` without the withheld parts.
     fn stored(&self, frames: Bytes) -> Result<BytesMut, Fault> {
-        stored_frames(frames, self.first_unrecorded, self.withheld, self.status)
+        stored_frames(frames, self.first_unrecorded, self.masked(), self.withheld, self.status)
     }
 
     /// Removes and returns the layers of a [`Self::continuation`].
@@ -262,6 +338,7 @@ impl MessageBuffer {
                 .encode(&mut copy);
             copy.extend_from_slice(&self.frames[self.unsent..]);
             self.own_copy = Some(copy);
+            self.withholds_origin_body = true;
         }
         self.withhold_bodies();
     }
@@ -285,6 +362,7 @@ impl MessageBuffer {
         self.unrecorded = self.frames.len();
         self.first_unrecorded = self.chain.length();
         self.cores.clear();
+        self.masking.iter_mut().for_each(|it| it.frames.clear());
         // A new buffer, so that an idle call does not keep that of its largest piece.
         self.own_copy.iter_mut().for_each(|copy| *copy = BytesMut::new());
     }
@@ -343,6 +421,8 @@ impl MessageBuffer {
         self.own_copy = None;
         self.withholds_bodies = false;
         self.allowance = None;
+        // Nothing is journalled after a rewind.
+        self.masking = None;
     }
 
     fn store_origin(&mut self, origin: &Layer) {

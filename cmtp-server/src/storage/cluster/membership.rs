@@ -137,6 +137,12 @@ impl Epoch {
         Ok(consensus.raft.storage().applied(|mark| mark.level))
     }
 
+    /// [WHD-13] Returns whether every member reads MASKED frames. A sole member raises the level before it adds another.
+    pub(crate) fn reads_masked(&self) -> bool {
+        self.consensus.raft.storage().applied(|mark| mark.level) >= super::MASKED_LEVEL
+            || self.consensus.members().len() == 1
+    }
+
     /// Promotes learners as they catch up, until the epoch ends.
     pub(crate) async fn keep_roster(&self) -> Result<(), ProposeError> {
         while !self.has_ended() {

@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
-use crate::storage::cluster::LEVEL;
+use crate::storage::cluster::CHANGES_LEVEL;
 use crate::storage::cluster::clocks::CLOCK_SKEW_MAX;
 use crate::storage::cluster::membership::VOTERS_MAX;
 use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
@@ -85,10 +85,10 @@ pub enum MemberRole {
     Learner,
 }
 
-/// The cluster's format level is below that of this release.
+/// The cluster's format level is too low for a change.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the cluster uses format level {level}, but this change needs level {LEVEL}; run `cmtpd cluster upgrade` first"
+    "the cluster uses format level {level}, but this change needs level {CHANGES_LEVEL}; run `cmtpd cluster upgrade` first"
 )]
 pub(crate) struct NeedsUpgrade {
     level: u32,
@@ -109,7 +109,7 @@ impl ClusterStatus {
     /// [CLU-31] Checks that the team and the settings may change. A sole member raises the level before it adds
     /// another.
     pub(crate) fn check_level(&self) -> Result<(), NeedsUpgrade> {
-        if self.level < LEVEL && self.members.len() > 1 {
+        if self.level < CHANGES_LEVEL && self.members.len() > 1 {
             return Err(NeedsUpgrade { level: self.level });
         }
         Ok(())

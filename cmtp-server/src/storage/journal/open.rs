@@ -139,6 +139,7 @@ impl Journal {
             signing,
             dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
+            epoch: None,
             erasure_mark: clock::now().into(),
         };
         Ok((journal, writer, batches))

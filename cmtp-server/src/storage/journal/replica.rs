@@ -72,7 +72,7 @@ impl ReplicaJournal {
         let (sender, batches) = mpsc::channel();
         let own = &*self.journal;
         let batcher = Batcher::start(sender, own.last_time());
-        let proposer = Proposer::new(Arc::clone(self), epoch, merge_delay, room);
+        let proposer = Proposer::new(Arc::clone(self), epoch.clone(), merge_delay, room);
         let condition = proposer.condition();
         Journal {
             batcher,
@@ -87,6 +87,7 @@ impl ReplicaJournal {
             dir: own.dir.clone(),
             signing: Arc::clone(&own.signing),
             lock: Mutex::default(),
+            epoch: Some(epoch),
             erasure_mark: clock::now().into(),
         }
     }

@@ -84,7 +84,7 @@ impl ApiMapper {
         api.takes_opaque_paths = settings.checks_credentials
             && base_path.is_empty()
             && settings.listed.is_empty()
-            && settings.withheld.is_empty()
+            && !settings.withheld.at_any_path().is_any()
             && settings.prefixes.is_empty()
             && settings.mcp.is_none();
         Self { api: Arc::new(api), base_path, methods: http.methods.clone(), is_local }

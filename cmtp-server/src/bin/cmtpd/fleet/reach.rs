@@ -32,7 +32,7 @@ impl Reach {
             | "fleet retire" | "fleet recover" | "fleet maintain" | "door" | "door erase"
             | "door policy" | "witness" | "mine" | "console" | "bench" | "man" | "completions"
             | "cluster invite" | "cluster remove" | "cluster transfer" | "cluster apply"
-            | "cluster upgrade" | "cluster recover" => Self::Clear,
+            | "cluster upgrade" | "unmask" | "cluster recover" => Self::Clear,
             "did" => Self::Noted("callers pin the fleet's ID"),
             "status" => Self::Noted("`cmtpd fleet status` covers all"),
             "reload" | "backup" | "keys rotate" | "sessions" | "member list" | "grant" => {

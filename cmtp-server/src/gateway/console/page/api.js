@@ -15,11 +15,10 @@ import { make } from "./elements.js";
  * @property {string | null} outcome
  * @property {number | null} duration_ms
  * @property {string} [reason]
- * @property {boolean} [masked]
  * @property {string} [api] Set in a list of several APIs.
  */
 
-/** @typedef {{ name: string, general: boolean, url: string | null, notices: string[] | null, source: string, base: string, views: string[], own: boolean, removed: boolean, since: string | null }} Api */
+/** @typedef {{ name: string, general: boolean, url: string | null, source: string, base: string, views: string[], own: boolean, removed: boolean, since: string | null }} Api */
 /** @typedef {{ name: string, number: number, reason: string }} MissingNode */
 /** @typedef {{ user: string, node: string, apis: Api[], exports: string[], erasure_mark: string }} Session */
 

@@ -175,7 +175,6 @@ export class List {
       if (hadFocus) item.querySelector("a")?.focus();
       this.calls.set(call.name, call);
     }
-    this.notes.isMasked ||= calls.some(it => it.masked);
     this.notes.show();
     if (isLooks(this.api.name)) foldPages(items().map(item => ({ item, call: /** @type {Call} */ (this.calls.get(item.dataset.name ?? "")) })));
     let previous = "";

@@ -20,8 +20,6 @@ export class Notes {
   missing = new Map();
   /** The number of new calls that the list lacks. */
   omitted = 0;
-  /** Whether a call has a masked query. */
-  isMasked = false;
   /** Whether older calls have not been searched yet, so that the numbers may grow. */
   isPartial = false;
   /** The numbers that are shown. */
@@ -52,12 +50,12 @@ export class Notes {
   }
 
   show() {
-    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.isPartial, this.isMasked, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
+    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.isPartial, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
     if (state === this.shown) return;
     this.shown = state;
     const note = (/** @type {string} */ tone, /** @type {(Node | string)[]} */ ...content) => make("p", { className: `note ${tone}` }, ...content);
     const number = (/** @type {number} */ amount, /** @type {string} */ noun) => `${this.isPartial ? "At least " : ""}${count(amount, noun)}`;
-    const clauses = [[this.erased > 0, ERASED], [this.hasText && this.isPartial, PARTIAL], [this.hasErrors, UNRECORDED], [this.isMasked, MASKED]].flatMap(([applies, clause]) => (applies ? [String(clause)] : []));
+    const clauses = [[this.erased > 0, ERASED], [this.hasText && this.isPartial, PARTIAL], [this.hasErrors, UNRECORDED]].flatMap(([applies, clause]) => (applies ? [String(clause)] : []));
     one("#notes").replaceChildren(
       ...(this.omitted > 0 ? [note("open", `${count(this.omitted, "new call")} not shown. `, link("Refresh", () => location.reload()))] : []),
       ...[...this.missing.values()].map(node => note("open", `Calls to the node ${node.name} may be missing here, in the chart and in downloads, because ${ABSENCES.get(node.reason)}.`)),
@@ -102,7 +100,7 @@ async function listUnsearched(pages, filters, signal) {
   }
 }
 
-export const MASKED = "passwords and tokens are masked here, but a proof, a saved body and a search still have them";
+export const MASKED = "each * replaces a byte of a password or a token";
 export const UNRECORDED = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
 // The API and the user of such a call are unknown, so a number would count other customers' calls.
 const ERASED = "erased and expired calls are never listed";

@@ -204,9 +204,6 @@ function showTitle(api, listed) {
     : isLooks(api.name) ? "The journal records each request, but not what the node returned."
     : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
   Object.assign(one("#scope"), { textContent: scope, hidden: !scope });
-  const notices = listed.flatMap(it => it.notices ?? []);
-  one("#secrets").hidden = notices.length === 0;
-  one("#secrets ul").replaceChildren(...notices.map(it => make("li", {}, it)));
 }
 
 /**

@@ -29,6 +29,8 @@ pub(super) struct Query {
     /// The API that the message must be for. The secret of a fleet's links is in many places.
     pub(super) api: Option<ApiName>,
     pub(super) allows_partial: bool,
+    /// Whether to write the texts of masked parts, which makes no valid proof.
+    pub(super) is_shown: bool,
     /// The reader for another node's message, unless it needs a new one.
     pub(super) reader: Option<Arc<ArchiveReader>>,
 }
@@ -41,6 +43,7 @@ pub(super) struct Pieces {
     pub(super) verifier: Verifier,
     /// Whether the message is a stream without a final seal.
     pub(super) is_open: bool,
+    is_shown: bool,
     from: u64,
     user: Option<String>,
     credentials: Vec<String>,
@@ -95,6 +98,7 @@ impl Pieces {
             verifier: Verifier::new(Some(keys.root), Some(Arc::clone(&keys))),
             keys,
             is_open,
+            is_shown: query.is_shown,
             from: query.from,
             user: query.user.clone(),
             credentials: query.credentials.clone(),
@@ -114,6 +118,9 @@ impl Pieces {
         let pause_at = self.searched() + SEARCHED_PER_PART;
         while let Some((index, record, receipt)) = self.next_record(pause_at)? {
             self.push(&record, receipt)?;
+            if self.is_shown {
+                self.message.show_masked();
+            }
             if let Some(seal) = self.message.write_proof(Some(&self.keys), &mut frames) {
                 return Ok(Piece::Last { frames, seal: Box::new(seal), index });
             }

@@ -1,6 +1,6 @@
 //! Puts a message together from its records, with or without verifying its layers.
 
-use cmtp_codec::journal::{Commit, MessageReader, Record, RecordError, read_links};
+use cmtp_codec::journal::{Commit, MessageReader, Record, RecordError, read_shown};
 use cmtp_codec::{KnownStatements, Link, Message, PublicKey, Receipt, Seal};
 
 use crate::storage::journal::JournalFaultKind;
@@ -103,7 +103,7 @@ impl Assembly {
     }
 }
 
-/// Returns the layers of the record at `index`, or their cores if it is redacted.
+/// Returns the layers of the record at `index` with the texts of masked parts, or their cores if it is redacted.
 fn decrypt(
     index: u64,
     Record { entry, begin, hidden }: &Record,
@@ -113,5 +113,5 @@ fn decrypt(
         (false, true) => hidden.cores(&entry.seal),
         (false, false) => return Ok(None),
     };
-    read_links(frames.ok_or(RecordError::OtherKey)?, u32::from(*begin != index)).map(Some)
+    read_shown(frames.ok_or(RecordError::OtherKey)?, u32::from(*begin != index)).map(Some)
 }
