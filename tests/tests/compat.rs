@@ -105,7 +105,7 @@ fn cluster_format_1_opens() {
     assert!(level() < 5);
     // [CLU-22]
     passes(&["cluster", "upgrade"]);
-    assert_eq!(level(), 5);
+    assert_eq!(level(), 6);
     passes(&add);
     passes(&apply);
     passes(&apply_route);

@@ -11,13 +11,15 @@ use bytes::{Bytes, BytesMut};
 use cmtp_client::audit::{Audit, AuditOptions};
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::{
-    ALIGN, Commit, EncryptionKeys, HEADER, Hidden, Record, framed, read_links,
+    ALIGN, Commit, EncryptionKeys, HEADER, Hidden, Masked, Record, RecordError, framed, read_links,
 };
 use cmtp_codec::{Body, Chain, Entry, Link, RedactedLayer};
+use cmtp_harness::upstream::Upstream;
 use cmtp_spec::{EntryType, JournalMode};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Plan};
+use cmtp_tests::load::Caller;
 use cmtp_tests::random::Random;
-use cmtp_tests::{size, size_from};
+use cmtp_tests::{Home, Node, OutputExt, size, size_from};
 
 /// A parsed journal file.
 struct Taken {
@@ -162,6 +164,67 @@ fn log_tampering_is_distinguished_from_journal_tampering() {
     let partial = format!("tile/1/001.p/{}", archive.entries / 256 - 256);
     assert_eq!(flip(&partial, 2 * 32), [(Some((256 + 2) * 256), "other-tile")]);
     assert_eq!(flip("checkpoint", 80).first().map(|(_, kind)| *kind), Some("other-root"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_changed_or_removed_text_or_box_is_invalid() {
+    // [WHD-10]
+    let upstream = Upstream::start();
+    let mut node = Node::start(&format!("[[route]]\napi = 'shop'\nto = '{}'\n", upstream.url()));
+    let caller = Caller::new(&node);
+    let connection = caller.connect().await;
+    let order = caller.write(&connection, "0xSW:shop:pay", "sum=1&pwd=hunter2");
+    connection.send(&order).await.unwrap();
+    drop(connection);
+    node.stop();
+    let home = Home::new();
+    let archive = Archive {
+        folder: home.file("archive"),
+        keys: home.file("keys"),
+        node: node.did.parse().unwrap(),
+        files: vec![0],
+        entries: 0,
+    };
+    let [data, folder, keys] =
+        [node.data(), &archive.folder, &archive.keys].map(|it| it.to_str().unwrap());
+    home.cmtp(["audit", "export", data, folder, "--with-keys", keys]).succeeded();
+
+    let original = read(&archive, 0);
+    type Change = fn(&mut Vec<Masked>);
+    let changes: [(Change, i32); 5] = [
+        (|_| {}, 0),
+        (|frames| frames[0].parts[0].text = Some("sum=9&pwd=*******".into()), 4),
+        (|frames| frames[0].parts[0].text = None, 4),
+        (|frames| frames[0].boxed.truncate(32), 4),
+        (Vec::clear, 4),
+    ];
+    for (change, code) in changes {
+        let mut taken = Taken::read(&archive, 0);
+        let (piece, mut frames, layers) = taken
+            .commits
+            .iter_mut()
+            .flat_map(|it| &mut it.pieces)
+            .find_map(|piece| {
+                let (frames, layers) =
+                    Masked::split(piece.hidden.content(&piece.entry.seal)?).ok()?;
+                (!frames.is_empty()).then_some((piece, frames, layers))
+            })
+            .expect("the order is masked");
+        change(&mut frames);
+        let mut content = BytesMut::new();
+        frames.iter().for_each(|it| it.encode(&mut content));
+        content.extend_from_slice(&layers);
+        let cores = piece.hidden.cores(&piece.entry.seal).unwrap();
+        piece.hidden =
+            Hidden::hide(piece.hidden.keys, &cores, &content, &piece.entry.seal).unwrap();
+        taken.write(&archive);
+        home.cmtp(["audit", "verify", folder, "--keys", keys, "--pin", &node.did]).exited(code);
+        if code != 0 {
+            let found = first_of(open(&archive));
+            assert!(matches!(found.what, What::Record(RecordError::OtherMask)), "{found}");
+        }
+        original.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    }
 }
 
 fn log_only(archive: &Archive) -> AuditOptions {

@@ -18,7 +18,7 @@ from parts import Parts
 sys.path.append(str(Path(__file__).resolve().parents[2] / "peer"))
 import journal
 
-SUMMARY_MAGIC = b"cmtp summary 2\n"
+SUMMARY_MAGIC = b"cmtp summary 3\n"
 
 
 def forms(value):
@@ -53,7 +53,7 @@ def decrypted(pieces):
         cores, content = piece.decrypt("cores"), piece.decrypt("content")
         assert content is not None, "an entry is erased, so it can't be searched"
         texts += [cores, content]
-        cursor = journal.Cursor(content if cores else b"")
+        cursor = journal.Cursor(journal.split_masked(content)[2] if cores else b"")
         while cursor:
             frame = journal.read_frame(cursor, "stored")
             if frame.name == "body":

@@ -78,8 +78,8 @@ class Console(Fleet):
 
     def wait_for_summaries(self, node):
         node.wait_for_archive()
-        until("each part has a summary", lambda: len(self.stored(node, "summaries-2")) == len(self.stored(node, "records")))
-        return self.stored(node, "summaries-2")
+        until("each part has a summary", lambda: len(self.stored(node, "summaries-3")) == len(self.stored(node, "records")))
+        return self.stored(node, "summaries-3")
 
     def downloaded(self, node, **query):
         before = node.line.downloaded
@@ -135,7 +135,7 @@ class Lists(Console):
         usage = self.page(nodes[0], "/orders/usage")
         self.assertEqual((sum(it["calls"] for it in usage["usage"]), usage["complete"]), (141, True))
         for node in nodes:
-            node.line.cut(rb"^PUT /\S+/summaries-2/")
+            node.line.cut(rb"^PUT /\S+/summaries-3/")
         self.remove(*summaries[1:])
         self.storage.request("PUT", summaries[0], b"damaged")
         self.assertEqual([self.calls(nodes, limit=40, **it) for it in filters], expected)
@@ -254,7 +254,7 @@ class Summaries(Console):
         self.assertEqual(len(self.calls([second], user="api_key/ada")), 2)
         old = self.storage.request("GET", summaries[0])
         self.assertNotIn(b"private", old)
-        first.line.cut(rb"^PUT /\S+/summaries-2/")
+        first.line.cut(rb"^PUT /\S+/summaries-3/")
         # The storage's times have whole seconds.
         time.sleep(1)
         self.api_key("remove", "ada")
@@ -306,7 +306,7 @@ class Summaries(Console):
         summaries = self.wait_for_summaries(node)
         self.remove(summaries[0])
         self.storage.request("PUT", summaries[0][:-1] + "1", b"stray")
-        until("the summaries are as before", lambda: self.stored(node, "summaries-2") == summaries)
+        until("the summaries are as before", lambda: self.stored(node, "summaries-3") == summaries)
 
     def test_bytes_from_the_storage_count_towards_the_daily_limit(self):
         first, second = self.start(2)
@@ -386,7 +386,7 @@ class MissingNodes(Console):
         self.storage.request("PUT", checkpoint, new)
         self.fleet("retire", "api-1", "--yes")
         self.storage.request("PUT", checkpoint, old)
-        for place, directory in ("keys", "recent/keys"), ("records", "summaries-2"):
+        for place, directory in ("keys", "recent/keys"), ("records", "summaries-3"):
             self.storage.request("PUT", f"{place}/{second.directory}/{directory}/{1 << 40:020}-{0:020}", b"stray")
         until("the node has read the roster", lambda: self.missing(first) == [])
         self.assertEqual(len(self.calls([first])), 5)

@@ -223,7 +223,7 @@ class Django(Withholding):
         # [WHD-1] [WHD-3]
         passwords = {name: secrets.token_hex(8) for name in ("ada", "bob")}
         application = ["login_site.py", self.folder / "site.sqlite", *(f"{name}={it}{PASSWORD_END}" for name, it in passwords.items())]
-        self.start("site", application, f'public = ["{SITE}"]\nauth = "api"\nwithhold-request = ["/login"]')
+        self.start("site", application, f'public = ["{SITE}"]\nauth = "api"\nwithhold-request = ["/login"]\nkeep-secrets = ["/signin*"]')
         withheld = self.log_in("/login", "ada", passwords["ada"])
         stored = self.log_in("/signin", "bob", passwords["bob"])
         self.assertEqual([it["path"] for it in self.listed_calls() if it["user"] == "api/ada"], ["/login/"])

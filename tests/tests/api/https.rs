@@ -13,6 +13,7 @@ mod hosts;
 mod inline;
 mod links;
 mod log_filters;
+mod masked;
 mod mcp;
 mod operation;
 mod plans;

@@ -181,23 +181,25 @@ fn django() {
         let writes = ["/admin/login/ 302", "/admin/auth/group/add/ 302", "/upload/ 200"]
             .map(|call| format!("{user} POST {call}"));
         assert_eq!(journal.search(&["--user", user, "--writes"]), writes);
-        assert_eq!(with_text(&format!("password-of-{name}")), writes[..1]);
+        let login = ["--user", user, "--text", &format!("username={name}&")];
+        assert_eq!(journal.search(&login), writes[..1]);
+        assert_eq!(with_text(&format!("password-of-{name}")), [""; 0]);
         assert_eq!(with_text(&format!("diary-of-{name}")), writes[2..]);
     }
 
     let of_bob = journal.search(&["--user", "api/2"]);
     journal.erase(&["--user", "api/1", "--for", "app"]);
     assert_eq!(journal.search(&["--user", "api/2"]), of_bob);
-    for filter in [["--user", "api/1"], ["--text", "password-of-ada"], ["--text", "diary-of-ada"]] {
+    for filter in [["--user", "api/1"], ["--text", "diary-of-ada"]] {
         assert_eq!(journal.search(&filter), [""; 0], "{filter:?}");
     }
 
     // The site names nobody for a failed login, and bob has seen the name of ada's group.
-    assert_eq!(with_text("typo-of-ada"), ["anonymous POST /admin/login/ 200"]);
+    assert_eq!(with_text("username=ada&"), ["anonymous POST /admin/login/ 200"]);
     assert_eq!(with_text("from ada"), ["api/2 GET /admin/auth/group/ 200"]);
     journal.erase(&["--user", "anonymous", "--text", "username=ada&"]);
-    assert_eq!(with_text("typo-of-"), with_text("typo-of-bob"));
-    assert_eq!(with_text("typo-of-bob").len(), 1);
+    assert_eq!(with_text("username=ada&"), [""; 0]);
+    assert_eq!(journal.search(&["--user", "anonymous", "--text", "username=bob&"]).len(), 1);
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn settings_come_from_the_journal() {
     cluster.command(&["cluster", "transfer", "2"]);
     let denied = user.call(&cluster.url("0xS:0x001:color"), &[]);
     assert!(denied.err().contains("403"), "{denied:?}");
-    assert!(cluster.command(&["cluster", "upgrade"]).contains("format level 5"));
+    assert!(cluster.command(&["cluster", "upgrade"]).contains("format level 6"));
     let metrics = text(&http::get(port, "/metrics").unwrap().1);
     assert!(metrics.contains("\ncmtpd_cluster_voters 3\n"), "{metrics}");
 

@@ -112,7 +112,7 @@ fn a_door_keeps_the_sealed_part_of_a_call_and_sends_it_only_once() {
 fn a_cluster_passes_duplex_calls_and_a_new_leader_closes_them() {
     let (api, home) = (Api::new(), Home::new());
     let mut cluster = Cluster::start(&api.config("", 0, ""), 3);
-    assert_eq!(cluster.status()["level"], 5);
+    assert_eq!(cluster.status()["level"], 6);
     let token = cluster.any().grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]);
     let mut command = home.command();
     command.args([

@@ -121,7 +121,7 @@ fn random_filters_select_the_calls_of_audit_search_with_and_without_summaries() 
         }
         let expected = console.search(&Vec::from_iter(options.iter().map(String::as_str)));
         if case % 4 == 0 {
-            let damage = |file| fs::write(file, b"cmtp summary 2\ndamaged").unwrap();
+            let damage = |file| fs::write(file, b"cmtp summary 3\ndamaged").unwrap();
             console.summaries().into_iter().for_each(damage);
         }
         let listed = console.calls(&path);

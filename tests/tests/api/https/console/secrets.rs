@@ -1,11 +1,11 @@
 //! Passwords and tokens in bodies and queries.
 
+use std::fs;
 use std::process::Command;
 
 use cmtp_tests::http::gzip;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, Running, assert_has, binary, reserve_port};
-use serde_json::Value;
 
 use super::{CONFIG, Console, Public, proof_of};
 use crate::api::client::Call;
@@ -13,91 +13,31 @@ use crate::api::upstream::Upstream;
 
 const TOKEN: &[u8] = br#"{"access_token": "issued-4711"}"#;
 
-fn notices(public: &Public) -> Vec<String> {
-    let status = public.scene.node.cmtpd(&["status", "--json"]).succeeded().json();
-    let all = status["warnings"].as_array().unwrap().iter().filter_map(Value::as_str);
-    all.filter(|it| it.contains("secrets")).map(str::to_owned).collect()
-}
-
 #[test]
-fn doing_what_the_notices_say_leaves_no_secret() {
-    // [WHD-6]
-    let console = Console::new("");
-    let calls = || {
-        console.call_with(
-            console.call("POST /users/7/login").body("user=a&password=typed-4711"),
-            200,
-            &[],
-            b"",
-        );
-        console.call_with(console.call("GET /files/7?access_token=query-4711"), 403, &[], b"");
-        console.call_with(console.call("POST /"), 200, &[], TOKEN);
-        let echo = console.call("GET /whoami").header("x-vault-token", "repeated-4711");
-        console.call_with(echo, 200, &[], b"you are repeated-4711");
-        console.call_with(console.call("POST /files/7/orders").body("order-7"), 200, &[], b"{}");
-    };
-    calls();
-    calls();
-    let found = notices(&console);
-    let quoted = |notice: &str, at| notice.rsplit('\'').nth(at).unwrap().to_owned();
-    let paths = Vec::from_iter(found.iter().map(|it| it.split(' ').next().unwrap()));
-    assert_eq!(paths, ["/", "/files/*/", "/users/*/login", "/whoami"]);
-    assert_eq!(console.log().matches("stores secrets").count(), 4);
-    assert_eq!(console.json("/session")["apis"][0]["notices"], Value::from(found.clone()));
-    console.allow("console/shop/my", "api_key/shop");
-    assert!(console.json_as(&console.key, "/session")["apis"][0]["notices"].is_null());
-    assert_eq!(console.send(&Call::new("GET /.cmtp/healthz")).status(), 200);
-
-    let lists = format!("withhold-request = {paths:?}\nwithhold-response = {paths:?}\n[https]");
-    console.reload(|config| config.replace("[https]", &lists));
-    for notice in &found {
-        console
-            .scene
-            .node
-            .cmtpd(&["erase", "--redact", "--yes", "--target", &quoted(notice, 1)])
-            .succeeded();
-    }
-    assert!(console.scene.journal_has("order-7"));
-    calls();
-    assert!(
-        !["typed", "query", "issued", "repeated"]
-            .iter()
-            .any(|it| console.scene.journal_has(&format!("{it}-4711")))
-    );
-    assert!(notices(&console).is_empty());
-}
-
-#[test]
-fn notices_are_bounded() {
-    let public = Public::new("");
-    for letter in 'a'..='z' {
-        public.link(&public.call(&format!("GET /{letter}?pwd=1").replace("/a", "/7")));
-    }
-    let found = notices(&public);
-    assert!(found[0].starts_with("/*/") && !found[0].contains("erase"), "{}", found[0]);
-    assert!(found.len() == 21 && found[20].starts_with("further paths"), "{found:?}");
-}
-
-#[test]
-fn the_console_masks_them_and_says_where_they_still_are() {
+fn the_console_has_the_text_and_no_secret() {
+    // [WHD-11]
     let console = Console::new("");
     let call = console
         .call("POST /login?pwd=query-4711")
         .body(r#"{"user": "clerk", "password": "typed-4711"}"#);
     console.call_with(call, 200, &[("content-encoding", "gzip")], &gzip(TOKEN));
-    let listed = &console.calls("/shop/calls?text=typed-4711")[0];
-    assert_eq!(
-        (&listed["path"], &listed["masked"]),
-        (&"/login?pwd=**********".into(), &true.into())
-    );
-    let secrets = ["query-4711", "typed-4711", "issued-4711"];
-    let has_secret = |text: &str| secrets.iter().any(|it| text.contains(it));
-    let csv = console.get("/shop/calls?format=csv").text();
-    assert!(!has_secret(&csv) && csv.contains("the proof and a search still have it"), "{csv}");
+    assert!(console.calls("/shop/calls?text=typed-4711").is_empty());
+    let listed = &console.calls("/shop/calls?text=clerk")[0];
+    assert_eq!(listed["path"], "/login?pwd=**********");
+    let has_secret =
+        |text: &str| ["query-4711", "typed-4711", "issued-4711"].iter().any(|it| text.contains(it));
+    assert!(!has_secret(&console.get("/shop/calls?format=csv").text()));
     let page = console.json(&format!("{}&format=page&search=clerk", proof_of(listed)));
     let html = format!("{}{}", page["article"], page["matches"]);
     assert_has(&html, &["clerk", "access_token", "***********"]);
-    assert!(page["masked"] == true && !has_secret(&html), "{html}");
+    assert!(page["masked"] == true && page["fault"].is_null() && !has_secret(&html), "{html}");
+    let saved = console.get(&format!("{}&format=response", proof_of(listed))).text();
+    assert_eq!(saved, r#"{"access_token": "***********"}"#);
+    let file = console.scene.home.file("console.cmtp");
+    let base64 = page["file"]["base64"].as_str().unwrap();
+    fs::write(&file, data_encoding::BASE64.decode(base64.as_bytes()).unwrap()).unwrap();
+    console.scene.verify([file]);
+    super::super::authentic(&console.scene.node.did, console.get(&proof_of(listed)));
 }
 
 #[test]
