@@ -15,6 +15,8 @@ use cmtp_codec::Layer;
 use cmtp_codec::http::media_type;
 use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use crate::body_text::coding::pieces::PieceDecoder;
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
 use crate::body_text::events::{Events, Guess};
 pub use crate::body_text::parts::BodyPart;

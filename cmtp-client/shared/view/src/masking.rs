@@ -1,13 +1,14 @@
 //! [WHD-6] [WHD-7] The texts of the bodies and fields that have a password or a token.
 
 use std::ops::Range;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cmtp_codec::journal::{Masked, MaskedPart};
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
 
-use crate::body_text::{BodyText, LayerFormat, without_coding};
+use crate::body_text::{BodyText, LayerFormat, PieceDecoder, without_coding};
 use crate::conversation::{Payloads, Side};
 use crate::secret_fields::Scanner;
 
@@ -44,9 +45,24 @@ struct Direction {
 #[derive(Clone, Debug)]
 struct Coded {
     coding: String,
-    pieces: Vec<Bytes>,
-    /// The bytes that were decoded so far. Each piece is decoded together with the earlier ones.
-    work: usize,
+    /// The body of the first layer, until a piece follows it.
+    head: Bytes,
+    /// The bytes of the pieces so far.
+    length: u64,
+    /// A decoder cannot be copied. Clones of a [`Masker`] share it, so they must get the same pieces.
+    stream: Option<Arc<Mutex<CodedStream>>>,
+}
+
+/// The search through the decoded pieces of a stream.
+#[derive(Debug)]
+struct CodedStream {
+    /// `None` after a piece that may have a secret.
+    decoder: Option<PieceDecoder>,
+    scanner: Scanner,
+    /// The bytes of the pieces that have no secret.
+    clean: u64,
+    /// The bytes that the decoder may still process.
+    allowance: usize,
 }
 
 /// The secrets in a piece of a body.
@@ -156,7 +172,8 @@ impl Masker {
             _ => return,
         };
         let coding = is_coded(layer).then(|| LayerFormat::of(layer).content_encoding).flatten();
-        side.coded = coding.map(|coding| Coded { coding, pieces: Vec::new(), work: 0 });
+        side.coded =
+            coding.map(|coding| Coded { coding, head: Bytes::new(), length: 0, stream: None });
     }
 }
 
@@ -194,12 +211,14 @@ impl Direction {
         if self.coded.is_some() && self.has_secret {
             return Found::NoText;
         }
-        if let Some(decoded) = self.coded.as_mut().and_then(|it| it.push(data)) {
-            return match Scanner::default().push(&decoded, echoes, is_piece) {
-                places if places.is_empty() => Found::Nothing,
-                _ if is_piece => Found::NoText,
-                places => Found::Decoded(with_stars(&decoded, places, values)),
+        if let Some(coded) = &mut self.coded {
+            let found = match is_piece {
+                true => coded.push(data, echoes),
+                false => coded.begin(data, echoes, values),
             };
+            if let Some(found) = found {
+                return found;
+            }
         }
         let found = match is_piece {
             true => self.scanner.push(data, echoes, true),
@@ -214,17 +233,53 @@ impl Direction {
 }
 
 impl Coded {
-    /// Returns the body so far without its coding, unless that fails or has cost too much.
-    fn push(&mut self, data: &Bytes) -> Option<Vec<u8>> {
-        if self.work >= BodyText::MAX {
-            self.pieces = Vec::new();
+    /// Searches the body of the first layer. Returns `None` if nothing of it could be decoded.
+    fn begin(
+        &mut self,
+        body: &Bytes,
+        echoes: &[Vec<u8>],
+        values: &mut Vec<Vec<u8>>,
+    ) -> Option<Found> {
+        self.head = body.clone();
+        let decoded = without_coding(body, &self.coding)?;
+        Some(match Scanner::whole(&decoded, echoes) {
+            places if places.is_empty() => Found::Nothing,
+            places => Found::Decoded(with_stars(&decoded, places, values)),
+        })
+    }
+
+    /// Like [`Self::begin`], for a later piece. [WHD-6] One that costs too much to search counts as a secret.
+    fn push(&mut self, piece: &[u8], echoes: &[Vec<u8>]) -> Option<Found> {
+        let head = std::mem::take(&mut self.head);
+        let start = self.length;
+        self.length += piece.len() as u64;
+        let joined = (!head.is_empty()).then(|| [&head[..], piece].concat());
+        let bytes = joined.as_deref().unwrap_or(piece);
+        let shared = self.stream.get_or_insert_with(|| {
+            Arc::new(Mutex::new(CodedStream {
+                decoder: Some(PieceDecoder::new(&self.coding, bytes)),
+                scanner: Scanner::default(),
+                clean: 0,
+                allowance: BodyText::MAX,
+            }))
+        });
+        let Ok(mut stream) = shared.lock() else { return Some(Found::NoText) };
+        // A clone has searched this piece.
+        if self.length <= stream.clean {
             return None;
         }
-        self.pieces.push(data.clone());
-        let body = self.pieces.concat();
-        let decoded = without_coding(&body, &self.coding);
-        self.work += body.len() + decoded.as_ref().map_or(0, Vec::len);
-        decoded
+        let decoder = stream.decoder.take().filter(|_| start == stream.clean);
+        let Some(mut decoder) = decoder else { return Some(Found::NoText) };
+        stream.allowance = stream.allowance.min(BodyText::MAX) + bytes.len() * WORK_PER_BYTE;
+        let Some(decoded) = decoder.push(bytes, &mut stream.allowance) else {
+            return Some(Found::NoText);
+        };
+        if !stream.scanner.push(&decoded, echoes, true).is_empty() {
+            return Some(Found::NoText);
+        }
+        stream.decoder = Some(decoder);
+        stream.clean = self.length;
+        (!decoded.is_empty()).then_some(Found::Nothing)
     }
 }
 
@@ -276,3 +331,113 @@ const SWITCHING: Status = Status(101);
 /// Each costs a pass over the response.
 const ECHOES_MAX: usize = 8;
 const ECHO_LENGTHS: Range<usize> = 8..8192;
+/// The decoded bytes that each byte of a stream pays for. Text shrinks about tenfold.
+const WORK_PER_BYTE: usize = 64;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::io::Write;
+
+    use cmtp_codec::{Field, PublicKey, Salt};
+    use flate2::Compression;
+    use flate2::write::{DeflateEncoder, GzEncoder, ZlibEncoder};
+
+    use super::*;
+
+    const EVENT: &str = "data: {\"text\": \"an event that has nothing to hide from anyone\"}\n\n";
+    const SECRET: [&str; 3] = ["data: {\"pass", "word\": \"hunter2\"}\n\n", EVENT];
+
+    fn layer(step: Step, body: &[u8]) -> Layer {
+        Layer::new(step, PublicKey([0; 32]), 1, Salt([1; 16]))
+            .with_body(Salt([2; 16]), body.to_vec())
+    }
+
+    /// Returns the place of the first masked piece. The first piece is the body of the serve layer.
+    fn first_masked(coding: &'static str, pieces: &[Vec<u8>]) -> Option<usize> {
+        let mut masker = Masker::default();
+        let coding = Field::new("content-encoding", coding).unwrap();
+        let mut masked = masker.parts(&layer(Step::SERVE, &pieces[0]).with_public(coding), true);
+        assert!(masked.is_empty());
+        let mut first = None;
+        for (at, piece) in pieces.iter().enumerate().skip(1) {
+            let piece = layer(Step::SEGMENT, piece);
+            // A node builds a segment again after its keys change.
+            let discarded = masker.clone().parts(&piece, true);
+            masked = masker.parts(&piece, true);
+            assert_eq!(masked, discarded);
+            assert!(masked.iter().all(|it| it.text.is_none()));
+            assert!(first.is_none() || !masked.is_empty());
+            first = first.or((!masked.is_empty()).then_some(at));
+        }
+        first
+    }
+
+    fn flushed<W: Write>(
+        mut encoder: W,
+        output: fn(&mut W) -> &mut Vec<u8>,
+        texts: &[&str],
+    ) -> Vec<Vec<u8>> {
+        Vec::from_iter(texts.iter().map(|text| {
+            encoder.write_all(text.as_bytes()).and_then(|()| encoder.flush()).unwrap();
+            std::mem::take(output(&mut encoder))
+        }))
+    }
+
+    fn gzip(texts: &[&str]) -> Vec<Vec<u8>> {
+        flushed(GzEncoder::new(Vec::new(), Compression::default()), GzEncoder::get_mut, texts)
+    }
+
+    /// Returns uncompressed blocks, each with the three bytes of `header` for its place and length.
+    fn blocks(texts: &[&str], header: fn(usize, usize) -> usize) -> Vec<Vec<u8>> {
+        let block = |(at, text): (usize, &&str)| {
+            [&header(at, text.len()).to_le_bytes()[..3], text.as_bytes()].concat()
+        };
+        texts.iter().enumerate().map(block).collect()
+    }
+
+    #[test]
+    fn a_late_secret_in_a_compressed_stream_is_found() {
+        // [WHD-6]
+        let texts = [&[EVENT; 3000][..], &SECRET[..]].concat();
+        let level = Compression::default();
+        let member = |text: &&str| {
+            let mut encoder = GzEncoder::new(Vec::new(), level);
+            encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).unwrap()
+        };
+        for (coding, pieces) in [
+            ("gzip", gzip(&texts)),
+            ("gzip", texts.iter().map(member).collect()),
+            ("deflate", flushed(ZlibEncoder::new(Vec::new(), level), ZlibEncoder::get_mut, &texts)),
+            (
+                "deflate",
+                flushed(DeflateEncoder::new(Vec::new(), level), DeflateEncoder::get_mut, &texts),
+            ),
+            // RFC 7932 section 9: the first bit of the stream is its window size.
+            (
+                "br",
+                blocks(&texts, |at, length| {
+                    (((length - 1) << 3) | (1 << 19)) << usize::from(at == 0)
+                }),
+            ),
+            ("unknown", texts.iter().map(|it| it.as_bytes().to_vec()).collect()),
+        ] {
+            assert_eq!(first_masked(coding, &pieces), Some(3001), "{coding}");
+        }
+    }
+
+    #[test]
+    fn a_stream_that_costs_too_much_to_search_is_masked() {
+        // [WHD-6]
+        let zstd = |texts: &[&str]| {
+            let mut pieces = blocks(texts, |_, length| length << 3);
+            pieces[0] = [&b"\x28\xb5\x2f\xfd\x00\x38"[..], &pieces[0][..]].concat();
+            pieces
+        };
+        assert_eq!(first_masked("zstd", &zstd(&[&[EVENT; 9][..], &SECRET[..]].concat())), Some(10));
+        let long = EVENT.repeat(1000);
+        assert!(first_masked("zstd", &zstd(&[long.as_str(); 100])).is_some_and(|it| it > 9));
+        let bomb = " ".repeat(BodyText::MAX + BodyText::MAX / 2);
+        assert_eq!(first_masked("gzip", &gzip(&[EVENT, EVENT, bomb.as_str(), EVENT])), Some(2));
+    }
+}

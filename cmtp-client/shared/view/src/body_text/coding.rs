@@ -1,5 +1,8 @@
 //! Removes content codings (RFC 9110 section 8.4), in bounded memory and time.
 
+#[cfg(not(target_arch = "wasm32"))]
+pub(super) mod pieces;
+
 use std::io::Read;
 
 use brotli_decompressor::{BrotliDecompressStream, BrotliResult, BrotliState, StandardAlloc};
@@ -29,6 +32,8 @@ enum Stop {
 /// Appends what it can decode to the output, and stops soon after [`BodyText::MAX`] bytes.
 type Decompress = fn(&[u8], &mut Vec<u8>) -> Result<(), Stop>;
 
+type Brotli = BrotliState<StandardAlloc, StandardAlloc, StandardAlloc>;
+
 /// Removes the codings of a `content-encoding` header, from the last to the first.
 pub(super) fn decode(body: &[u8], header: &str) -> Decoded {
     let mut decoded = Decoded {
@@ -37,8 +42,7 @@ pub(super) fn decode(body: &[u8], header: &str) -> Decoded {
         is_plain: true,
         gap: (body.len() > BodyText::MAX).then_some(TextGap::TooLarge),
     };
-    let names = header.rsplit(',').map(|name| name.trim().to_ascii_lowercase());
-    for name in names.filter(|name| !name.is_empty() && name != "identity") {
+    for name in names(header) {
         // The response to HEAD names a coding, but has no body.
         if decoded.bytes.is_empty() {
             break;
@@ -80,6 +84,12 @@ pub(super) fn decode(body: &[u8], header: &str) -> Decoded {
     decoded
 }
 
+/// Returns the codings in a `content-encoding` header, from the last to the first.
+fn names(header: &str) -> impl Iterator<Item = String> {
+    let names = header.rsplit(',').map(|name| name.trim().to_ascii_lowercase());
+    names.filter(|name| !name.is_empty() && name != "identity")
+}
+
 fn decompressor(name: &str) -> Option<Decompress> {
     match name {
         "gzip" | "x-gzip" => Some(|input, output| read(MultiGzDecoder::new(input), output)),
@@ -110,14 +120,28 @@ fn deflate(mut input: &[u8], output: &mut Vec<u8>) -> Result<(), Stop> {
 }
 
 fn brotli(input: &[u8], output: &mut Vec<u8>) -> Result<(), Stop> {
+    continue_brotli(&mut brotli_state(), input, output, BodyText::MAX)
+}
+
+fn brotli_state() -> Brotli {
     // The strict decoder allows the windows of RFC 7932, up to 16 MiB. The other allows 1 GiB.
     let alloc = StandardAlloc::default;
-    let mut state = BrotliState::new_strict(alloc(), alloc(), alloc());
+    BrotliState::new_strict(alloc(), alloc(), alloc())
+}
+
+/// Appends what `input` adds to the output, and stops soon after `max` bytes. A cut stream counts as damaged, but
+/// can be continued.
+fn continue_brotli(
+    state: &mut Brotli,
+    input: &[u8],
+    output: &mut Vec<u8>,
+    max: usize,
+) -> Result<(), Stop> {
     let mut unread = input.len();
     let mut offset = 0;
     let mut total = 0;
     let mut chunk = vec![0; 1 << 16];
-    while output.len() <= BodyText::MAX {
+    while output.len() <= max {
         let mut room = chunk.len();
         let mut written = 0;
         let result = BrotliDecompressStream(
@@ -128,7 +152,7 @@ fn brotli(input: &[u8], output: &mut Vec<u8>) -> Result<(), Stop> {
             &mut written,
             &mut chunk,
             &mut total,
-            &mut state,
+            state,
         );
         output.extend_from_slice(&chunk[..written]);
         match result {
