@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use cmtp_codec::http::Secrets;
-use cmtp_codec::journal::{Masked, MaskedDigest};
+use cmtp_codec::journal::{Masked, MaskedDigest, MaskedPart};
 use cmtp_codec::{Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
-use cmtp_view::Masker;
+use cmtp_view::{BodyText, Masker};
 
 use crate::access::credential_text::credential_texts;
 use crate::config::Withheld;
 use crate::node_keys::encrypt;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::screen::SMALL_BODY_MAX;
 use crate::pipeline::withhold::withhold_listed;
 use crate::storage::withheld_secrets;
 
@@ -35,6 +36,8 @@ pub(super) struct Placement {
     pub(super) status: Status,
     /// Whether no limit keeps the body out of the journal.
     pub(super) stores_body: bool,
+    /// The most bytes of a text that is decoded from a compressed body.
+    pub(super) decoded_max: usize,
     /// Whether a layer of the node can name the frame.
     pub(super) is_named: bool,
     /// Whether a retry gets the layer again.
@@ -83,7 +86,10 @@ impl Masking {
         if parts.is_empty() {
             return Ok(prepared);
         }
-        for part in parts.iter_mut().filter(|_| !place.is_named) {
+        let is_too_long = |part: &MaskedPart| {
+            part.is_decoded && part.text.as_ref().is_some_and(|it| it.len() > place.decoded_max)
+        };
+        for part in parts.iter_mut().filter(|it| !place.is_named || is_too_long(it)) {
             part.text = None;
             part.is_decoded = false;
         }
@@ -134,6 +140,21 @@ impl Masking {
     }
 }
 
+/// [WHD-6] Returns [`Placement::decoded_max`] for `layer`, so that a small request cannot fill the disk.
+pub(super) fn decoded_max(layer: &Layer, is_rejected: bool) -> usize {
+    let small = SMALL_BODY_MAX as usize;
+    let max = match layer.step {
+        Step::ORIGIN if is_rejected => small,
+        Step::ORIGIN => small.max(layer.data().map_or(0, Bytes::len).saturating_mul(TEXT_PER_BYTE)),
+        _ => usize::MAX,
+    };
+    // A longer text may be cut, and a search would take it for the whole body.
+    max.min(BodyText::MAX - 1)
+}
+
+/// The bytes of text that each byte of a dispatched request pays for.
+const TEXT_PER_BYTE: usize = 16;
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
@@ -159,6 +180,7 @@ mod tests {
             withheld,
             status,
             stores_body: true,
+            decoded_max: 0,
             is_named: true,
             is_repeated: false,
         };

@@ -256,6 +256,11 @@ impl<'a> ResponseBuilder<'a> {
         self.message.withheld = self.message.withheld | sides;
     }
 
+    /// Notes that no service or peer gets the request. Call this before [`Self::start_masking`].
+    pub(super) const fn mark_rejected(&mut self) {
+        self.message.is_rejected = true;
+    }
+
     /// Sets the request's secret headers, which its response may repeat.
     pub(super) const fn set_request_secrets(&mut self, secrets: &'a Secrets) {
         self.request_secrets = Some(secrets);
@@ -742,11 +747,15 @@ fn requested_mode(origin: &Layer) -> JournalMode {
     requested.min(JournalMode::WAL)
 }
 
-/// Returns the bytes that masking `layer` may read. Deflate expands its input up to a thousand times.
+/// Returns the bytes that masking `layer` may read. Deflate expands its input up to a thousand times, and other
+/// codings have no such limit.
 fn masking_cost(layer: &Layer) -> usize {
     let bytes = layer.data().map_or(0, Bytes::len);
     match layer.value(FieldIndex::CONTENT_ENCODING) {
-        Some(_) => bytes.max(bytes.saturating_mul(1000).min(BodyText::MAX)),
-        None => bytes,
+        Some(coding) if matches!(&coding[..], b"gzip" | b"deflate") => {
+            bytes.max(bytes.saturating_mul(1000).min(BodyText::MAX))
+        }
+        Some(_) if bytes > 0 => bytes.max(BodyText::MAX),
+        _ => bytes,
     }
 }

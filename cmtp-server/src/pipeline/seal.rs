@@ -113,6 +113,7 @@ impl Exchange<'_, '_> {
 
     /// [HTP-44] Journals only the hash of a large body that an API does not get, or of one without a route.
     pub(super) fn withhold_undispatched_body(&mut self) {
+        self.response.mark_rejected();
         self.withhold_unrouted();
         let origin = self.response.origin;
         let has_api_route = || {

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 
 use crate::config::Withheld;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::mask::{Masking, Placement, Prepared};
+use crate::pipeline::mask::{Masking, Placement, Prepared, decoded_max};
 use crate::pipeline::withhold::stored_frames;
 use crate::service::{Dispatched, Served};
 use crate::share::offload::Offload;
@@ -44,6 +44,8 @@ pub(super) struct MessageBuffer {
     pub(super) withheld: Withheld,
     /// Whether the journal gets only the hash of the origin's body.
     withholds_origin_body: bool,
+    /// Whether no service or peer gets the request.
+    pub(super) is_rejected: bool,
     /// Set once the request is masked.
     pub(super) masking: Option<Box<Masking>>,
     /// The number of the first layer that is not journalled yet.
@@ -116,6 +118,7 @@ impl MessageBuffer {
             allowance: None,
             withheld: Withheld::default(),
             withholds_origin_body: false,
+            is_rejected: false,
             masking: None,
             first_unrecorded: 0,
             links: None,
@@ -187,6 +190,7 @@ impl MessageBuffer {
             withheld: self.withheld,
             status: if layer.status == Status::NONE { self.status } else { layer.status },
             stores_body: !self.withholds_bodies && self.allowance.is_none_or(|it| it >= length),
+            decoded_max: decoded_max(layer, self.is_rejected),
             is_named: true,
             is_repeated: layer.step == Step::SERVE && self.first_unrecorded > 0,
         }

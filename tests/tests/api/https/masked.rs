@@ -116,6 +116,29 @@ fn every_proof_of_a_login_verifies_and_only_the_root_key_opens_it() {
     assert_eq!(masked_calls(home, node), 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_small_request_stores_no_large_text() {
+    // [WHD-6]
+    let scene = Scene::with_policy(SHOP, PERMIT_ALL, &[]);
+    for (right, status, name, padding, has_text) in [
+        ("--read", 403, "short-denied", 100, true),
+        ("--read", 403, "long-denied", 3000, false),
+        ("--write", 200, "long-passed", 3000, true),
+        ("--write", 200, "huge-passed", 1_000_000, false),
+    ] {
+        // With these numbers, only the padding of a million bytes expands the body more than 16 times.
+        let numbers = String::from_iter((0..200).map(|it| (it * it * 7919).to_string()));
+        let numbers = &numbers[..1000];
+        let body = gzip(format!("pwd=hunter2&ref={name}&n={numbers}&{}", " ".repeat(padding)));
+        let coding = cmtp_codec::Field::new("content-encoding", "gzip").unwrap();
+        let caller = Caller::allowed(&scene.node, &[right, "0xS:**"]).connect().await;
+        let response = caller.call(request("0xSW:shop:pay", &[]).field(coding).body(body)).await;
+        assert_eq!(response.unwrap().is_success(), status == 200, "{name}");
+        assert_eq!(has_entry(scene.node.data(), name), has_text, "{name}");
+    }
+    assert_eq!(masked_calls(&scene.home, &scene.node), 4);
+}
+
 #[test]
 fn a_route_keeps_secrets_and_withholding_stores_no_box() {
     // [WHD-6] [WHD-11] [AUD-35]
