@@ -51,7 +51,7 @@ pub(crate) struct MaskedCheck {
     /// Whether a later layer must name one of those frames.
     needs_name: bool,
     is_served: bool,
-    /// Whether the content of a record is erased.
+    /// Whether an erased record may have had frames that the next digest covers.
     is_lost: bool,
 }
 
@@ -252,11 +252,17 @@ impl MaskedCheck {
         links: &[Link],
         frames: Option<&[Masked]>,
     ) -> Result<(), RecordError> {
-        self.is_lost |= frames.is_none();
-        let Some(frames) = frames.filter(|_| !self.is_lost) else { return Ok(()) };
         if first == 0 {
             self.is_served = is_served(entry.opcode, links.iter().map(Link::step));
         }
+        let Some(frames) = frames else {
+            // Erasing a request must not free the operator to give its response another text.
+            let names_all = |it: &Link| matches!(it.step(), Step::DISPATCH | Step::FORWARD);
+            self.is_lost = !links.last().is_some_and(names_all);
+            self.needs_name = false;
+            self.unnamed = MaskedDigest::default();
+            return Ok(());
+        };
         let mut frames = frames.iter().peekable();
         for (number, link) in (first..).zip(links) {
             if let Some(frame) = frames.next_if(|it| it.layer == number) {
@@ -269,7 +275,8 @@ impl MaskedCheck {
             let is_forwarder = ForwardedTarget::is_opcode(entry.opcode);
             if number >= requested && MaskedDigest::is_named_in(is_forwarder, number, link.step()) {
                 self.needs_name = false;
-                if self.unnamed.take_field().as_ref() != Some(field) {
+                let is_lost = std::mem::take(&mut self.is_lost);
+                if self.unnamed.take_field().as_ref() != Some(field) && !is_lost {
                     return Err(RecordError::OtherMask);
                 }
             }
