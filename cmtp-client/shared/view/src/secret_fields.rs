@@ -147,7 +147,7 @@ fn spellings(stem: [u8; 3]) -> impl Iterator<Item = [u8; 3]> {
 /// A name, the syntax of its value, and the bytes from that value on.
 type Named<'a> = (&'static str, Value, &'a [u8]);
 
-/// Reads `"name": "`, also within a JSON string.
+/// Reads `"name": "`, also within a JSON string, or `"name":` before a number.
 fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
     let key = bytes[..colon].trim_ascii_end().strip_suffix(b"\"")?;
     let nested = key.strip_suffix(b"\\");
@@ -155,6 +155,7 @@ fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
     let rest = bytes[colon + 1..].trim_ascii_start();
     Some(match nested {
         Some(_) => (name, Value::Word, rest.strip_prefix(b"\\\"")?),
+        None if rest.first().is_some_and(u8::is_ascii_digit) => (name, Value::Word, rest),
         None => (name, Value::Quoted { is_escaped: false }, rest.strip_prefix(b"\"")?),
     })
 }
@@ -272,6 +273,7 @@ mod tests {
             ),
             (r#"{"data":{"accessToken":"abc"}}"#, r#"{"data":{"accessToken":"***"}}"#),
             (r#"{"text":"{\"pwd\":\"a.b\",\"n\":1}"}"#, r#"{"text":"{\"pwd\":\"***\",\"n\":1}"}"#),
+            (r#"{"pwd": 4711,"n":1}"#, r#"{"pwd": ****,"n":1}"#),
             (r#"{"Password":"cu"#, r#"{"Password":"**"#),
             ("password=a%26b&user=c&client-secret=d", "password=*****&user=c&client-secret=*"),
             ("/a?access_token=x=y", "/a?access_token=***"),
