@@ -120,20 +120,22 @@ fn every_proof_of_a_login_verifies_and_only_the_root_key_opens_it() {
 async fn a_small_request_stores_no_large_text() {
     // [WHD-6]
     let scene = Scene::with_policy(SHOP, PERMIT_ALL, &[]);
-    for (right, status, name, padding, has_text) in [
-        ("--read", 403, "short-denied", 100, true),
-        ("--read", 403, "long-denied", 3000, false),
-        ("--write", 200, "long-passed", 3000, true),
-        ("--write", 200, "huge-passed", 1_000_000, false),
-    ] {
-        // With these numbers, only the padding of a million bytes expands the body more than 16 times.
-        let numbers = String::from_iter((0..200).map(|it| (it * it * 7919).to_string()));
-        let numbers = &numbers[..1000];
-        let body = gzip(format!("pwd=hunter2&ref={name}&n={numbers}&{}", " ".repeat(padding)));
-        let coding = cmtp_codec::Field::new("content-encoding", "gzip").unwrap();
+    // With these digits, only the largest padding expands a body more than 16 times.
+    let digits = String::from_iter((0..200_u32).map(|it| (it * it * 7919).to_string()));
+    let digits = &digits[..1000];
+    let cases = [
+        ("--read", "short-denied", 100, true),
+        ("--read", "long-denied", 3000, false),
+        ("--write", "long-passed", 3000, true),
+        ("--write", "huge-passed", 1_000_000, false),
+    ];
+    for (right, name, padding, _) in cases {
+        let body = gzip(format!("pwd=hunter2&ref={name}&n={digits}&{}", " ".repeat(padding)));
+        let order = request("0xSW:shop:pay", &[("content-encoding", "gzip")]).body(body);
         let caller = Caller::allowed(&scene.node, &[right, "0xS:**"]).connect().await;
-        let response = caller.call(request("0xSW:shop:pay", &[]).field(coding).body(body)).await;
-        assert_eq!(response.unwrap().is_success(), status == 200, "{name}");
+        assert_eq!(caller.call(order).await.unwrap().is_success(), right == "--write", "{name}");
+    }
+    for (_, name, _, has_text) in cases {
         assert_eq!(has_entry(scene.node.data(), name), has_text, "{name}");
     }
     assert_eq!(masked_calls(&scene.home, &scene.node), 4);
