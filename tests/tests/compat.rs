@@ -3,6 +3,8 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_client::audit::{Next, open_journal};
+use cmtp_codec::journal::Masked;
 use cmtp_spec::EntryType;
 use cmtp_tests::cluster::{fails, succeeds};
 use cmtp_tests::mesh::write_peer;
@@ -103,12 +105,40 @@ fn cluster_format_1_opens() {
     let apply = ["cluster", "apply", "--yes"];
     needs_upgrade(&apply);
     assert!(level() < 5);
+    // [WHD-13] The token permits no write, and a rejected one is masked too.
+    let is_masked = |mark: &str| {
+        let url = first.url("0xSW:0x001:color");
+        let body = format!("{mark}&pwd=hunter2");
+        until("the journal has the rejected write", || {
+            home.cmtp(["call", url.as_str(), "--token", token.as_str(), "--data", body.as_str()]);
+            is_masked_in(&first, mark)
+        })
+    };
+    assert!(!is_masked("before-the-upgrade"));
     // [CLU-22]
     passes(&["cluster", "upgrade"]);
     assert_eq!(level(), 6);
+    assert!(is_masked("after-the-upgrade"));
     passes(&add);
     passes(&apply);
     passes(&apply_route);
+}
+
+/// Returns whether the first record with `text` has a MASKED frame, once there is such a record.
+fn is_masked_in(node: &Node, text: &str) -> Option<bool> {
+    let mut journal = open_journal(node.data(), None).ok()?;
+    loop {
+        let commit = match journal.read().ok()? {
+            Next::Commit(commit) => commit,
+            Next::FileEnd => continue,
+            _ => return None,
+        };
+        for content in commit.pieces.iter().filter_map(|it| it.hidden.content(&it.entry.seal)) {
+            if content.windows(text.len()).any(|it| it == text.as_bytes()) {
+                return Some(!Masked::split(content).ok()?.0.is_empty());
+            }
+        }
+    }
 }
 
 #[test]
