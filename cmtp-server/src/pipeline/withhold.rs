@@ -29,7 +29,7 @@ pub(super) fn of_request(live: &LiveConfig, origin: &Layer, is_served: bool) -> 
     of_target(live, origin, &target)
 }
 
-/// [WHD-7] Like [`of_request`], for a request that has failed. Without a route, it may have been meant for a
+/// [WHD-14] Like [`of_request`], for a request that has failed. Without a route, it may have been meant for a
 /// listed path.
 pub(super) fn of_failed(live: &LiveConfig, origin: &Layer, is_served: bool) -> Withheld {
     if !live.routes.withholds() || origin.data().is_none() && origin.private.is_empty() {

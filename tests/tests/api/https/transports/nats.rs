@@ -117,7 +117,7 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
 
 #[test]
 fn a_misspelled_api_name_stores_no_password() {
-    // [WHD-7]
+    // [WHD-14]
     let (_server, shop) = start(ROUTE);
     for target in
         ["0xSW:shop.users.login", "0xS:shop.users.login", "0xSW:shpo:users:login", "0xSW:shpo"]
