@@ -255,7 +255,7 @@ impl Restore<'_> {
                 && extended.notes.policy.exists()
                 && !keys.is_member()
             {
-                // [LOG-31]
+                // [LOG-32]
                 refill::write_access(staging, own, &extended.notes)?;
             }
         }

@@ -10,7 +10,7 @@ use super::{back_up, path, restore, stop};
 
 #[test]
 fn a_removed_permit_stays_removed() {
-    // [LOG-31]
+    // [LOG-32]
     let losses: [fn(&Path); 3] = [
         |_| {},
         |data| fs::remove_dir_all(data.join("journal")).unwrap(),
@@ -34,7 +34,7 @@ fn a_removed_permit_stays_removed() {
 
 #[test]
 fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
-    // [LOG-31]
+    // [LOG-32]
     let home = Home::new();
     let mut node = with_permit();
     let older = back_up(&node, &home, "older");
@@ -51,7 +51,7 @@ fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_peer_stays_removed() {
-    // [LOG-31]
+    // [LOG-32]
     let mut mesh = Mesh::start().await;
     let backup = back_up(&mesh.bank, &mesh.ada, "backup");
     stop(&mut mesh.bank);

@@ -1,4 +1,4 @@
-//! [LOG-31] The policies and peers of a restored node, which are the newest that remain of it.
+//! [LOG-32] The policies and peers of a restored node, which are the newest that remain of it.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -84,7 +84,7 @@ impl Removed {
                 let working = if is_member { &restored } else { &keys };
                 removed.confirm(working.iter().filter(|it| knows(it.api())));
             }
-            // [LOG-31] After the restore of an older backup, later entries do not show that the files are newer.
+            // [LOG-32] After the restore of an older backup, later entries do not show that the files are newer.
             let is_stale = is_older
                 || was_replaced_before(directory, since)
                 || removed.gap.is_some() && !removed.follows_backup;
