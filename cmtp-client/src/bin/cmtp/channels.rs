@@ -86,9 +86,7 @@ pub(crate) fn check_group_write(
         span if span < count => format!("events {first} to {last}"),
         _ => format!("{count} of the events {first} to {last}"),
     };
-    say!(
-        "cmtp: {events} expired before the group had finished; the node's retention.age is too short for it"
-    );
+    say!("cmtp: {events} expired before the group had finished");
     Ok(())
 }
 
