@@ -1,6 +1,7 @@
 //! The program `cmtp`. Cargo builds it only for a package with an integration test, and the node's tests run it.
 
 #![cfg(feature = "cli")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 
