@@ -102,7 +102,10 @@ fn a_member_without_a_leader_is_backed_up_only_when_stopped() {
     fs::write(cluster[2].data().join("cluster/raft/applied"), "damaged").unwrap();
     let output = cluster[2].cmtpd(&["backup", to.to_str().unwrap()]);
     let reach = format!("has {} entries, and nothing after 2", entries(&cluster[2]).len());
-    assert!(output.status.success() && output.err().contains(&reach), "{output:?}");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    for part in ["the backup was made", &reach] {
+        assert!(output.err().contains(part), "{output:?}");
+    }
     succeeds(&Node::stopped(&to), &["cluster", "recover", "--yes", "--root", &cluster.root()]);
 }
 

@@ -24,14 +24,14 @@ use crate::terminal::note;
 ///
 /// On a running cluster member, the backup has every entry that the leader had when the command
 /// started. The command fails if the member reaches no leader, or does not catch up within ten
-/// seconds. A stopped member is backed up as it is, with a warning, unless it has never finished
-/// copying the journal.
+/// seconds. A stopped member is backed up as it is, unless it has never finished copying the journal.
+/// The command then exits 1, because the cluster may have later entries.
 ///
 ///   cmtpd backup /mnt/backup/2026-12-18
 ///   cmtpd backup /mnt/backup/node --config /etc/cmtpd.toml
 ///
 /// Exit codes: 0 on success; 1 on failure, which leaves no partial copy, or if the finished backup has a
-/// damaged journal; 2 for a usage error.
+/// damaged journal or is of a stopped member; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Backup {
@@ -71,13 +71,6 @@ impl Backup {
         if let Err(error) = ApiKeyFile::all_in_node(&directory) {
             note(format_args!("warning: the backup has no usable copy of some API keys: {error}"));
         }
-        if may_be_behind {
-            note(format_args!(
-                "warning: this member is stopped, so it may be behind its cluster; the backup has {entries} entries, \
-                 and nothing after {}",
-                time(last_entry)
-            ));
-        }
         let megabytes = bytes.div_ceil(1_000_000);
         let mut lines = vec![
             format!("{}: {node}", self.to.display()),
@@ -107,11 +100,22 @@ impl Backup {
             "damaged": damaged,
         });
         self.output.print(&json, lines.join("\n"))?;
-        ensure!(
-            damaged.is_empty(),
-            "the backup was made, but it has the journal's damage: {}. Keep your older backups, {REPAIR_ADVICE}",
-            damaged.join("; ")
-        );
+        let mut faults = Vec::new();
+        // [CLU-47] A scheduled job would otherwise copy the same old entries every day.
+        if may_be_behind {
+            faults.push(format!(
+                "this member is stopped, so it may be behind its cluster; the backup has {entries} entries, \
+                 and nothing after {}. If another member runs, back up that one",
+                time(last_entry)
+            ));
+        }
+        if !damaged.is_empty() {
+            faults.push(format!(
+                "it has the journal's damage: {}. Keep your older backups, {REPAIR_ADVICE}",
+                damaged.join("; ")
+            ));
+        }
+        ensure!(faults.is_empty(), "the backup was made, but {}", faults.join(". Also, "));
         Ok(())
     }
 }
