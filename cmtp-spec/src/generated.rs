@@ -886,6 +886,10 @@ pub mod limits {
     ///
     /// Unit: seconds.
     pub const JWKS_TIMEOUT: u64 = 10;
+    /// Time after the last successful fetch of a key set from which a failed fetch drops its keys.
+    ///
+    /// Unit: seconds.
+    pub const JWKS_AGE_MAX: u64 = 86_400;
     /// Maximum size of a contract module; seven times a token contract written in Rust.
     ///
     /// Unit: bytes.

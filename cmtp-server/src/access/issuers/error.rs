@@ -29,8 +29,8 @@ pub enum IssuerError {
     /// `alg` is not allowed for this issuer.
     #[error("alg is not one of the issuer's algorithms")]
     Algorithm,
-    /// The issuer's keys have not been fetched yet.
-    #[error("the issuer's keys have not been fetched yet")]
+    /// The issuer's keys have not been fetched yet, or not for a day.
+    #[error("the issuer's keys have not been fetched yet, or not for a day")]
     NoKeys,
     /// `kid` matches no usable key.
     #[error("the issuer has no such key")]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cmtp_base::files::FileStamp;
 use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse};
@@ -51,6 +51,7 @@ impl Source {
                     url: url.clone(),
                     state: Arc::clone(&state),
                     schedule,
+                    last_success: Instant::now(),
                 };
                 let thread = thread::Builder::new().name("cmtpd-issuer".to_owned());
                 thread.spawn(move || fetcher.run(&woken)).map_err(KeySetError::Thread)?;
@@ -59,7 +60,7 @@ impl Source {
         }
     }
 
-    /// Returns the current keys, or `None` before the first successful fetch. Never waits for the
+    /// Returns the current keys, or `None` without a recent successful fetch. Never waits for the
     /// network.
     pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
         match self {
@@ -221,6 +222,8 @@ pub(super) struct FetchSchedule {
     pub(super) min_interval: Duration,
     /// Timeout of one fetch.
     pub(super) timeout: Duration,
+    /// Time after the last successful fetch from which a failed one drops the keys.
+    pub(super) age_max: Duration,
 }
 
 impl Default for FetchSchedule {
@@ -229,6 +232,7 @@ impl Default for FetchSchedule {
             interval: Duration::from_secs(limits::JWKS_INTERVAL),
             min_interval: Duration::from_secs(limits::JWKS_INTERVAL_MIN),
             timeout: Duration::from_secs(limits::JWKS_TIMEOUT),
+            age_max: Duration::from_secs(limits::JWKS_AGE_MAX),
         }
     }
 }
@@ -239,11 +243,12 @@ struct Fetcher {
     url: String,
     state: Arc<FetchState>,
     schedule: FetchSchedule,
+    last_success: Instant,
 }
 
 impl Fetcher {
     /// Fetches at startup, periodically and when woken. Returns when the sender is dropped.
-    fn run(self, woken: &Receiver<()>) {
+    fn run(mut self, woken: &Receiver<()>) {
         loop {
             self.state.progress.send_modify(|progress| progress.started += 1);
             let wait = self.fetch_once().max(self.schedule.min_interval);
@@ -256,7 +261,7 @@ impl Fetcher {
     }
 
     /// Returns the time for which the result is fresh.
-    fn fetch_once(&self) -> Duration {
+    fn fetch_once(&mut self) -> Duration {
         let fetched = fetch(&self.url, self.schedule.timeout);
         let (issuer, url) = (&self.issuer, &self.url);
         match fetched {
@@ -266,13 +271,24 @@ impl Fetcher {
                     tracing::info!(issuer, keys = keys.len(), "fetched issuer keys");
                 }
                 *self.state.keys.lock() = Some(Arc::new(keys));
+                self.last_success = Instant::now();
                 max_age.min(self.schedule.interval)
             }
             Err(error) => {
                 let trouble = error.to_string();
                 // Log a repeated error only once.
                 if self.state.trouble.lock().replace(trouble.clone()) != Some(trouble) {
-                    tracing::warn!(issuer, url, %error, "{LOAD_FAILED}");
+                    tracing::warn!(issuer, url, %error, "cannot load issuer keys; any previous keys remain in use for up to a day");
+                }
+                // [ISS-32] The provider may have withdrawn a key in the meantime.
+                if self.last_success.elapsed() >= self.schedule.age_max
+                    && self.state.keys.lock().take().is_some()
+                {
+                    tracing::warn!(
+                        issuer,
+                        url,
+                        "dropped outdated issuer keys; its tokens fail until a fetch succeeds"
+                    );
                 }
                 Duration::ZERO
             }

@@ -201,6 +201,21 @@ fn follows_key_rotation_and_retains_keys_on_error() {
     assert_eq!(check(&issuers, 1, "a"), Err(IssuerError::UnknownKey));
 }
 
+#[test]
+fn drops_outdated_keys_until_a_fetch_succeeds() {
+    // [ISS-32]
+    for (age_max, after_failure) in [(LONG, Ok(())), (Duration::ZERO, Err(IssuerError::NoKeys))] {
+        let server = Server::new(set(1, "a"));
+        let issuers = issuers(&server, FetchSchedule { age_max, ..QUICK });
+        (0..2).for_each(|_| server.wait_for_request());
+        assert_eq!(check(&issuers, 1, "a"), Ok(()));
+        server.change(MockResponse::Status(503, ""));
+        assert_eq!(check(&issuers, 1, "a"), after_failure);
+        server.change(set(1, "a"));
+        assert_eq!(check(&issuers, 1, "a"), Ok(()));
+    }
+}
+
 /// Verifies a token as a login does: if it fails and triggers a fetch, verifies it again.
 fn log_in(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -275,8 +290,7 @@ fn fetches_again_after_a_shorter_max_age() {
 fn fetch_thread_exits_on_drop() {
     let server = Server::new(set(1, "a"));
     for min_interval in [LONG, Duration::ZERO] {
-        let issuers =
-            issuers(&server, FetchSchedule { interval: LONG, min_interval, timeout: TIMEOUT });
+        let issuers = issuers(&server, FetchSchedule { min_interval, ..SELDOM });
         server.wait_for_request();
         let state = Arc::downgrade(state(&issuers));
         let _woken = check(&issuers, 2, "b");
@@ -305,10 +319,11 @@ const QUICK: FetchSchedule = FetchSchedule {
     interval: Duration::from_millis(5),
     min_interval: Duration::from_millis(5),
     timeout: Duration::from_secs(2),
+    age_max: LONG,
 };
 /// Fetches only at startup and for the first burst of unknown keys.
 const SELDOM: FetchSchedule =
-    FetchSchedule { interval: LONG, min_interval: LONG, timeout: TIMEOUT };
+    FetchSchedule { interval: LONG, min_interval: LONG, timeout: TIMEOUT, age_max: LONG };
 const LONG: Duration = Duration::from_secs(3600);
 /// A timeout far longer than any operation takes.
 const TIMEOUT: Duration = Duration::from_secs(20);
