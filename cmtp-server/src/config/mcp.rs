@@ -78,7 +78,7 @@ impl Config {
     }
 
     /// Returns a remark for each route by which callers reach the server of an MCP route, and for each
-    /// MCP route that shares its tokens.
+    /// MCP route that lacks an audience.
     pub(super) fn mcp_remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         for (http, api) in self.routes.iter().filter_map(http_api_of) {
@@ -102,19 +102,24 @@ impl Config {
             }
         }
         let has_tokens = self.https.as_ref().is_some_and(|it| !it.issuers.is_empty());
-        let has_own_audience = |api: &ApiSettings| {
-            api.audience.is_some()
-                || api.mcp.is_some() && api.public.iter().any(|it| it != ANY_HOST)
-        };
-        let sharing =
-            || self.public_apis().filter(|it| !has_own_audience(it) && !it.checks_credentials);
-        for api in sharing().filter(|it| has_tokens && it.mcp.is_some() && sharing().count() > 1) {
+        for api in self.public_apis().filter(|it| has_tokens && self.needs_audience(it)) {
             remarks.push(format!(
-                "a token for the MCP API {} also opens other APIs, and theirs open it; give its route a host name or an `audience`",
+                "the MCP API {} accepts no token, because other APIs have the issuer's audience; give its route a host name or an `audience`",
                 api.name
             ));
         }
         remarks
+    }
+
+    /// [DOR-10] Returns whether `api` has an MCP route that would share the issuer's audience with another route.
+    pub(crate) fn needs_audience(&self, api: &ApiSettings) -> bool {
+        let inherits = |api: &ApiSettings| {
+            let has_url = api.mcp.is_some() && api.public.iter().any(|it| it != ANY_HOST);
+            api.audience.is_none() && !has_url && !api.checks_credentials
+        };
+        api.mcp.is_some()
+            && inherits(api)
+            && self.public_apis().any(|other| other.name != api.name && inherits(other))
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Audiences {
     pub(crate) own: Vec<String>,
     /// The audiences of the MCP routes, which no other route inherits from an issuer.
     pub(crate) reserved: Vec<String>,
+    /// Whether this is an MCP route, and another route has the issuer's audience.
+    pub(crate) needs_own: bool,
 }
 
 /// A provider at which users of the console can log in.
@@ -222,6 +224,11 @@ impl Audiences {
         if self.reserved.iter().any(|it| it == of_issuer) {
             return Err(IssuerError::Audience.with_detail(format_args!(
                 "the issuer's audience {of_issuer:?} is that of an MCP route; the operator must give this route an `audience`"
+            )));
+        }
+        if self.needs_own {
+            return Err(IssuerError::Audience.with_detail(format_args!(
+                "the issuer's audience {of_issuer:?} is that of other APIs; the operator must give this MCP route an `audience`"
             )));
         }
         Ok(of_issuer)

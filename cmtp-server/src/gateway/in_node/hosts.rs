@@ -151,6 +151,7 @@ impl Table {
                 configured: api.audience.clone(),
                 own: self.own_audiences(api),
                 reserved: reserved.clone(),
+                needs_own: config.needs_audience(api),
             });
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);

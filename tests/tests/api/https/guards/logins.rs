@@ -159,6 +159,33 @@ fn a_token_for_an_mcp_route_opens_no_other_route() {
 }
 
 #[test]
+fn an_mcp_route_for_any_host_never_shares_the_issuers_audience() {
+    // [DOR-10]
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    for (of_mcp, of_other, audience, expected) in [
+        ("", "", "cmtp-node-1", [401, 200]),
+        ("", "audience = 'pay'", "cmtp-node-1", [200, 401]),
+        ("audience = 'tools'", "", "tools", [200, 401]),
+    ] {
+        let public = Public::guarded(&format!("mcp = '/mcp'\n{of_mcp}"), "");
+        let upstream = public.scene.upstream.url();
+        let other = format!(
+            "[[route]]\napi = 'pay'\nto = '{upstream}'\npublic = ['pay.test']\n{of_other}\n"
+        );
+        public.reload(|config| format!("{config}\n{other}"));
+        public.allow(&["pay", "--group", "corp/staff"]);
+        let claims = json!({
+            "iss": "https://login.example", "aud": audience, "iat": now, "exp": now + 600,
+            "sub": "ada", "realm_access": { "roles": ["staff"] },
+        });
+        let token = cmtp_tests::issuer::sign(1, &claims);
+        let status = |host| public.send(&with(&token, "GET /mcp").header("host", host)).status();
+        assert_eq!(["tools.test", "pay.test"].map(status), expected, "{of_mcp}{of_other}");
+        assert_eq!(public.send(&with(&public.key, "GET /mcp")).status(), 200);
+    }
+}
+
+#[test]
 fn the_check_warns_of_shared_tokens_and_of_a_user_with_two_names() {
     let home = cmtp_tests::Home::empty();
     std::fs::write(home.file("jwks"), cmtp_tests::issuer::keys_of(1)).unwrap();
@@ -183,10 +210,6 @@ fn the_check_warns_of_shared_tokens_and_of_a_user_with_two_names() {
         let output = check.arg("check-config").arg(home.file("node.toml")).output().unwrap();
         let said = cmtp_tests::OutputExt::err(&output);
         assert!(output.status.success(), "{said}");
-        assert_eq!(
-            ["also opens other APIs", "\"oid\""].map(|it| said.contains(it)),
-            expected,
-            "{said}"
-        );
+        assert_eq!(["accepts no token", "\"oid\""].map(|it| said.contains(it)), expected, "{said}");
     }
 }
