@@ -172,6 +172,25 @@ impl Masked {
         }
     }
 
+    /// [WHD-11] Returns whether a layer from [`read_shown`](crate::journal::read_shown) has a part of which only the
+    /// box has the content.
+    pub fn lacks_text(layer: &Layer) -> bool {
+        layer.body == Body::Withheld(NO_TEXT) || layer.private.contains(&Private::Withheld(NO_TEXT))
+    }
+
+    /// Marks the parts that `layer` still withholds after [`Self::show`]. A digest has no content to search.
+    pub(super) fn mark_without_text(&self, layer: &mut Layer) {
+        for part in self.parts.iter().filter(|it| !Self::is_digest(&it.name)) {
+            match part.place.checked_sub(1).map(|at| layer.private.get_mut(at)) {
+                Some(Some(Private::Withheld(hash))) => *hash = NO_TEXT,
+                None if matches!(layer.body, Body::Withheld(_)) => {
+                    layer.body = Body::Withheld(NO_TEXT);
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Returns `layer` with the `originals` from the box, unless they have other hashes.
     pub fn restore(&self, layer: &Layer, originals: &Bytes) -> Option<Layer> {
         let mut whole = layer.clone();
@@ -302,3 +321,6 @@ fn put_sized(bytes: &[u8], out: &mut BytesMut) {
     varint::write(bytes.len() as u64, out);
     out.put_slice(bytes);
 }
+
+/// Replaces the hash of a masked part without a text. No content is known to have this hash.
+const NO_TEXT: Digest = Digest([b'*'; 32]);

@@ -241,6 +241,12 @@ pub fn read_shown(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> 
     let (masked, frames) = Masked::split(frames)?;
     let mut links = read_links(frames, number)?;
     Masked::show(&masked, &mut links, number);
+    for frame in &masked {
+        let link = frame.layer.checked_sub(number).and_then(|at| links.get_mut(at as usize));
+        if let Some(Link::Layer(layer)) = link {
+            frame.mark_without_text(layer);
+        }
+    }
     Ok(links)
 }
 

@@ -142,6 +142,21 @@ async fn a_small_request_stores_no_large_text() {
 }
 
 #[test]
+fn an_erasure_lists_a_call_that_only_a_box_has() {
+    // [WHD-11] [ERA-10]
+    let public = Public::new("");
+    let node = &public.scene.node;
+    for (name, padding, code) in [("order-short", 100, 0), ("order-huge", 1_000_000, 1)] {
+        let body = gzip(format!("pwd=hunter2&ref={name}&n={}", " ".repeat(padding)));
+        public.link(&public.call("POST /pay").header("content-encoding", "gzip").body(body));
+        let erased = node.cmtpd(&["erase", "--redact", "--yes", "--text", name]);
+        let output = erased.both();
+        assert_eq!(erased.status.code(), Some(code), "{output}");
+        assert_eq!(output.contains("stored only encrypted"), code == 1, "{output}");
+    }
+}
+
+#[test]
 fn a_route_keeps_secrets_and_withholding_stores_no_box() {
     // [WHD-6] [WHD-11] [AUD-35]
     let lists =

@@ -12,6 +12,7 @@ mod terms;
 mod tests;
 
 use cmtp_codec::http::header_name;
+use cmtp_codec::journal::Masked;
 use cmtp_codec::{Field, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
@@ -185,7 +186,10 @@ impl TextSearch {
         if data.is_none() && link.flags().0 & body_flags != 0
             || link.layer().is_some_and(Layer::withholds_field)
         {
-            SearchGap::Withheld.note(gap);
+            match link.layer().is_some_and(Masked::lacks_text) {
+                true => SearchGap::Encrypted.note(gap),
+                false => SearchGap::Withheld.note(gap),
+            }
         }
         let mut protocol = Protocol::Body;
         match link.layer() {

@@ -11,6 +11,8 @@ use crate::body_text::TextGap;
 pub enum SearchGap {
     /// The message lacks a body or a field that was sent. All that it has was searched.
     Withheld,
+    /// A masked part has no text, but the root key opens its original.
+    Encrypted,
     /// A body was not fully decoded.
     Body(TextGap),
     /// A body has a file that compresses its own text.
@@ -54,6 +56,7 @@ impl fmt::Display for SearchGap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Withheld => "a body, query or header was not recorded, or only its hash",
+            Self::Encrypted => "a masked part is stored only encrypted; read it with `cmtpd unmask`",
             Self::Body(gap) => return write!(f, "a body was not fully read, because {gap}"),
             Self::PackedFile => "a body has a PDF, ZIP or other compressed file",
             Self::Media => "a body has an image, audio or video",
