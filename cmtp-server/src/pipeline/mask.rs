@@ -76,6 +76,10 @@ impl Masking {
         };
         let mut prepared = Prepared { frame: None, unnamed: self.unnamed };
         let mut parts = self.masker.parts(layer, place.stores_body && !is_listed);
+        // [MSH-19] An unusable response may be compressed, and has the salts and hashes that confirm a guess.
+        if layer.step == Step::CHECK && place.stores_body && layer.data().is_some() {
+            parts.push(MaskedPart { place: 0, name: String::new(), text: None, is_decoded: false });
+        }
         if parts.is_empty() {
             return Ok(prepared);
         }

@@ -192,7 +192,8 @@ impl MessageBuffer {
             stores_body: !self.withholds_bodies && self.allowance.is_none_or(|it| it >= length),
             decoded_max: decoded_max(layer, self.is_rejected),
             is_named: true,
-            is_repeated: layer.step == Step::SERVE && self.first_unrecorded > 0,
+            is_repeated: matches!(layer.step, Step::SERVE | Step::CHECK)
+                && self.first_unrecorded > 0,
         }
     }
 

@@ -16,7 +16,7 @@ use cmtp_spec::{
 };
 use cmtp_tests::mesh::{PERMIT_ALL, forwarded, write_peer};
 use cmtp_tests::wire::{Answer, Wire, now, salt, signed};
-use cmtp_tests::{Node, Verdict, forged, until};
+use cmtp_tests::{Home, Node, Verdict, forged, until};
 use quinn::{Connection, Endpoint};
 use serde_json::Value;
 
@@ -73,6 +73,21 @@ async fn unusable_response_becomes_502_and_leaves_the_audit_sound() {
         assert_eq!(check.value(FieldIndex::NO_EFFECT), None, "{target}");
         let (evidence, sent) = (check.data().unwrap(), scene.bank.last_response.lock().unwrap());
         assert!(!evidence.is_empty() && sent.starts_with(evidence), "{target}");
+    }
+    scene.audit();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unusable_response_is_not_journalled_in_clear() {
+    // [MSH-19] [WHD-6]
+    let scene = Scene::start().await;
+    let answer = scene.call("0xSW:no-commit").await;
+    assert!(answer.last().data().unwrap().windows(7).any(|it| it == b"hunter2"));
+    let home = Home::new();
+    let data = scene.shop.data().to_str().unwrap();
+    for (text, is_stored) in [("--text=no-commit", true), ("--text=hunter2", false)] {
+        let found = home.cmtp(["audit", "entries", data, text]).stdout;
+        assert_eq!(!found.is_empty(), is_stored, "{text}");
     }
     scene.audit();
 }
@@ -287,7 +302,7 @@ impl MockServer {
             return vec![admit.with_status(Status(status.parse().unwrap()))];
         }
         let mut layers = match fault {
-            "no-commit" => return vec![admit, serve],
+            "no-commit" => return vec![admit, serve.with_body(salt(), "access_token=hunter2")],
             "extra-commit" => return vec![admit, serve, commit],
             "second-hop" => {
                 return vec![admit, layer(Step::FORWARD).with_status(Status::UNAVAILABLE)];
