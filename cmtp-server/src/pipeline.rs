@@ -308,8 +308,15 @@ impl Pipeline {
             }
             Verdict::Request {
                 mut admission,
-                screened: Screened { unrecorded, body_limit, .. },
+                screened: Screened { mut unrecorded, body_limit, .. },
             } => {
+                // [JRN-27] Other guests must not be able to stop a mirror, or the proof of a permitted call.
+                if admission.is_guest_at_log()
+                    && let Some(refusal) = exchange.response.over_quota()
+                    && !exchange.response.try_skip_journal()
+                {
+                    unrecorded.get_or_insert(refusal);
+                }
                 if let Some(too_large) = late_refusal {
                     admission.reject(body_limit.map_or(too_large, |it| it.refusal));
                 }
@@ -345,7 +352,8 @@ impl Pipeline {
 
     /// [JRN-21] Returns a rejection if the caller's network has used up its journal quota.
     ///
-    /// Urgent requests are exempt, and so are those that would not be journalled.
+    /// Urgent requests are exempt, and so are those that would not be journalled. A guest's request to the
+    /// log is checked once it is complete.
     fn over_quota(
         &self,
         live: &LiveConfig,
@@ -353,6 +361,9 @@ impl Pipeline {
         admission: &Admission,
         now: u64,
     ) -> Option<Refusal> {
+        if admission.is_guest_at_log() {
+            return None;
+        }
         let refusal = self.ledger.over_quota(payer, now)?;
         let is_exempt = admission.outcome.as_ref().is_ok_and(|admitted| {
             let Some(route) = live.routes.find(&admitted.target) else { return false };

@@ -231,6 +231,12 @@ impl Admission {
         self.denied = None;
     }
 
+    /// [JRN-27] Returns whether a guest was admitted to a checkpoint or a proof of the log.
+    pub(super) fn is_guest_at_log(&self) -> bool {
+        let is_log = |target: &Fqmn| for_every_caller(target) == Some(binding::LOG_PATTERN);
+        self.is_limited && self.outcome.as_ref().is_ok_and(|it| is_log(&it.target))
+    }
+
     /// Returns whether the caller was admitted as a door, or is one that was rejected.
     pub(crate) fn is_from_door(&self, origin: &Layer) -> bool {
         let is_enrolled =

@@ -69,6 +69,8 @@ pub(crate) struct ResponseBuilder<'a> {
     signatures: &'a SignatureQueue,
     mode: JournalMode,
     is_urgent: bool,
+    /// Whether the response gets no entry, whatever `mode` says.
+    skips_journal: bool,
     /// The actor of the node's layers: the layer key at the start of the exchange, or of the last
     /// seal.
     pub(crate) actor: PublicKey,
@@ -118,6 +120,7 @@ impl<'a> ResponseBuilder<'a> {
             signatures: &credentials.signatures,
             mode: live.journal_mode.max(requested_mode(origin)),
             is_urgent: false,
+            skips_journal: false,
             actor: live.keys.layer_key().public(),
             pieces: Vec::new(),
             entry: None,
@@ -225,6 +228,14 @@ impl<'a> ResponseBuilder<'a> {
     /// [JRN-21] Returns a rejection if the caller's network has used up its journal quota.
     pub(crate) fn over_quota(&self) -> Option<Refusal> {
         self.ledger.over_quota(self.payer, clock::now())
+    }
+
+    /// [JRN-27] Keeps a request to the log out of the journal. Returns `false` if the caller asks for an
+    /// entry, or sends a message for the node to sign.
+    pub(super) fn try_skip_journal(&mut self) -> bool {
+        self.skips_journal = requested_mode(self.origin) == JournalMode::NONE
+            && self.origin.data().is_none_or(Bytes::is_empty);
+        self.skips_journal
     }
 
     /// Returns the reason that the journal could not accept this exchange now, if there is one.
@@ -549,7 +560,10 @@ impl<'a> ResponseBuilder<'a> {
         if frees_id && holds_id && self.status().retry() != Retry::Later {
             flags.0 |= EntryFlags::CLAIMS_ID.0;
         }
-        let seal = self.sealed(entry_type, flags, Chain::seal).await?;
+        let seal = match self.skips_journal {
+            true => self.unrecorded_seal(entry_type, flags),
+            false => self.sealed(entry_type, flags, Chain::seal).await?,
+        };
         self.append_seal(seal);
         Ok(std::mem::take(&mut self.pieces))
     }
@@ -587,6 +601,13 @@ impl<'a> ResponseBuilder<'a> {
         entry_type: EntryType,
         flags: EntryFlags,
     ) -> Result<(), Fault> {
+        let seal = self.unrecorded_seal(entry_type, flags);
+        self.append_seal(seal);
+        self.flush().await
+    }
+
+    /// Returns the final seal, with a receipt in mode `none`.
+    fn unrecorded_seal(&mut self, entry_type: EntryType, flags: EntryFlags) -> Box<Seal> {
         let keys = self.ledger.journal.signing();
         let key = keys.layer_key().public();
         let hash = self.message.chain.seal(&key);
@@ -601,8 +622,7 @@ impl<'a> ResponseBuilder<'a> {
             time: self.now(),
         };
         let receipt = Some(entry.receipt(&keys, self.ledger.journal.log_number()));
-        self.append_seal(Box::new(Seal { receipt, ..Seal::new(key, hash) }));
-        self.flush().await
+        Box::new(Seal { receipt, ..Seal::new(key, hash) })
     }
 
     /// Sends the response recorded in the entries `pieces`. Returns `false` if it was erased.

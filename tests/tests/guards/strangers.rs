@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use cmtp_codec::session::{Answer as Wanted, Message, Random};
-use cmtp_codec::{RecoveryCommitment, Revocation, SigningKey};
-use cmtp_spec::{FieldIndex, Status, binding, limits};
+use cmtp_codec::{Field, Layer, RecoveryCommitment, Revocation, SigningKey};
+use cmtp_spec::{FieldIndex, JournalMode, Status, binding, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::session::{Persona, Said};
 use cmtp_tests::wire::{Answer, Forge, Wire, now, salt, signed};
-use cmtp_tests::{Home, Node, OutputExt, Volume};
+use cmtp_tests::{Home, Node, OutputExt, Volume, assert_has};
 use tokio::net::TcpListener;
 
 fn key(seed: u8) -> SigningKey {
@@ -334,6 +334,52 @@ async fn guests_have_small_limits_that_stop_nobody_else() {
         assert!(rejected < 2 * limits::GRANT_BURST, "there is no end to it");
     }
     assert!(rejected >= limits::GRANT_BURST, "{rejected}");
+}
+
+#[tokio::test]
+async fn a_guest_gets_checkpoints_and_proofs_after_a_stranger_has_used_up_the_quota() {
+    // [JRN-27]
+    let node = Node::start("[log]\ninterval-ms = 50");
+    let home = Home::new();
+    let (proof, checkpoint) = (home.file("call.cmtp"), home.file("checkpoint.cmtp"));
+    let (proof, checkpoint) = (proof.to_str().unwrap(), checkpoint.to_str().unwrap());
+    home.cmtp(["call", &node.url("0xS:echo"), "--login", "--save", proof]).succeeded();
+
+    // A neighbor also uses up the share of the guest's network.
+    let wire = Wire::connect_from(IpAddr::from([127, 0, 0, 2]), &node).await;
+    let stranger = key(1);
+    let token = Persona { wire: &wire, key: &stranger }.session().await.token;
+    let send = async |origin: Layer| {
+        let auth = wire.auth(token.as_str(), &stranger);
+        wire.exchange(&[auth], &signed(origin, &stranger)).await.answer()
+    };
+    let origin = |target: &str| wire.origin(&stranger, target);
+    let max = limits::GUEST_BODY_MAX;
+    let echo = || origin("0xS:echo").with_body(salt(), vec![7; max as usize]);
+    let mut echoed = 0;
+    while send(echo()).await.status() == Status::OK {
+        echoed += max;
+        assert!(echoed <= limits::GUEST_JOURNAL_MAX, "there is no end to it");
+    }
+    assert_has(&home.cmtp(["call", &node.url("0xS:echo")]).err(), &["daily journal quota"]);
+
+    // The first command is a mirror's poll.
+    let url = node.url("0xI:log:checkpoint:[]");
+    home.cmtp(["call", &url, "--login", "--save", checkpoint]).succeeded();
+    home.cmtp(["prove", proof, node.url("").trim_end_matches('/')]).succeeded();
+
+    // None of these requests can fill the disk.
+    let durable = Field::octet(FieldIndex::JOURNAL, JournalMode::WAL.0);
+    for (origin, status) in [
+        (origin(binding::LOG_CHECKPOINT), Status::OK),
+        (origin(binding::LOG_PROOF), Status::BAD_REQUEST),
+        (origin(binding::LOG_CHECKPOINT).with_public(durable), Status::TOO_MANY_REQUESTS),
+        (origin(binding::LOG_PROOF).with_body(salt(), vec![7; 9]), Status::TOO_MANY_REQUESTS),
+    ] {
+        let answer = send(origin).await;
+        let mode = answer.replay.message.seal.receipt.as_ref().map(|it| it.statement.mode);
+        assert_eq!((answer.status(), mode), (status, Some(JournalMode::NONE)));
+    }
 }
 
 /// Fills all remaining disk space.
