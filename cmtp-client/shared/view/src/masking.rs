@@ -115,7 +115,7 @@ impl Masker {
             let text = if side.has_secret && Masked::is_digest(name) {
                 (name != binding::INPUT_TOTAL).then(|| vec![b'*'; field.value.len()])
             } else {
-                let places = Scanner::whole(&field.value, echoes);
+                let places = Scanner::field(&field.value, echoes);
                 if places.is_empty() || !Masked::may_cover(field) {
                     continue;
                 }

@@ -16,6 +16,8 @@ pub(crate) struct Scanner {
     tail: Bytes,
     /// The value that continues in the next piece.
     open: Option<Value>,
+    /// Whether the text is a form. `None` until its start shows that.
+    is_form: Option<bool>,
 }
 
 /// The syntax of a value.
@@ -25,6 +27,8 @@ enum Value {
     Quoted { is_escaped: bool },
     /// A field of `multipart/form-data`.
     Line,
+    /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
+    Parameter,
     /// Any other. It ends at a character that could separate it from the next field.
     Word,
 }
@@ -33,6 +37,11 @@ impl Scanner {
     /// Returns the places of the values and of the `echoes` in a complete text.
     pub(crate) fn whole(bytes: &[u8], echoes: &[Vec<u8>]) -> Vec<Range<usize>> {
         Self::default().find(bytes, echoes, false)
+    }
+
+    /// Like [`Self::whole`], for a query, or a header that may have one.
+    pub(crate) fn field(bytes: &[u8], echoes: &[Vec<u8>]) -> Vec<Range<usize>> {
+        Self { is_form: Some(true), ..Self::default() }.find(bytes, echoes, false)
     }
 
     /// Like [`Self::whole`], for a body that pieces may follow. It allocates nothing unless it finds a secret.
@@ -67,6 +76,8 @@ impl Scanner {
                 found.push(place.start.saturating_sub(start)..place.end - start);
             }
         };
+        self.is_form = self.is_form.or_else(|| starts_form(bytes));
+        let parameter = if self.is_form == Some(true) { Value::Parameter } else { Value::Word };
         let mut read = 0;
         if let Some(mut value) = self.open {
             read = start + value.length(&bytes[start..]);
@@ -77,7 +88,7 @@ impl Scanner {
             read = at + 1;
             let named = match bytes[at] {
                 b':' => in_json(bytes, at),
-                _ => in_form(bytes, at).or_else(|| in_part(bytes, at)),
+                _ => in_form(bytes, at, parameter).or_else(|| in_part(bytes, at)),
             };
             let named = named.filter(|(name, _, rest)| *name != TOKEN || rest.starts_with(b"eyJ"));
             let Some((name, mut value, rest)) = named else { continue };
@@ -112,9 +123,20 @@ impl Value {
                 is_end
             }
             Self::Line => matches!(byte, b'\r' | b'\n'),
+            Self::Parameter => matches!(byte, b'&' | b'\r' | b'\n'),
             Self::Word => !byte.is_ascii_alphanumeric() && !IN_WORD.contains(byte),
         });
         end.unwrap_or(bytes.len())
+    }
+}
+
+/// Returns whether a text begins like a form, unless it is too short to tell. Its content type would not tell,
+/// because curl labels JSON as a form too.
+fn starts_form(bytes: &[u8]) -> Option<bool> {
+    let mut start = bytes.iter().copied().take(TAIL_MIN);
+    match start.find(|it| !it.is_ascii_alphanumeric() && !b"-._%+[]".contains(it)) {
+        Some(end) => Some(matches!(end, b'=' | b'&')),
+        None => (bytes.len() >= TAIL_MIN).then_some(false),
     }
 }
 
@@ -161,13 +183,13 @@ fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
 }
 
 /// Reads `name=` or `user[name]=`.
-fn in_form(bytes: &[u8], equals: usize) -> Option<Named<'_>> {
+fn in_form(bytes: &[u8], equals: usize, value: Value) -> Option<Named<'_>> {
     let key = &bytes[..equals];
     let inner = key.strip_suffix(b"%5D").or_else(|| key.strip_suffix(b"]"));
     let is_start = |before: &[u8]| {
         before.last().is_none_or(|it| b"&?#[".contains(it)) || before.ends_with(b"%5B")
     };
-    Some((name_at_end(inner.unwrap_or(key), is_start)?, Value::Word, &bytes[equals + 1..]))
+    Some((name_at_end(inner.unwrap_or(key), is_start)?, value, &bytes[equals + 1..]))
 }
 
 /// Reads the head of a field of `multipart/form-data` that has no further header.
@@ -276,6 +298,9 @@ mod tests {
             (r#"{"pwd": 4711,"n":1}"#, r#"{"pwd": ****,"n":1}"#),
             (r#"{"Password":"cu"#, r#"{"Password":"**"#),
             ("password=a%26b&user=c&client-secret=d", "password=*****&user=c&client-secret=*"),
+            ("user=a b&password=c d#é,\"&n=1", "user=a b&password=********&n=1"),
+            ("pwd=a b\nuser=c", "pwd=***\nuser=c"),
+            (r#"{"url":"/a?pwd=b","n":1}"#, r#"{"url":"/a?pwd=*","n":1}"#),
             ("/a?access_token=x=y", "/a?access_token=***"),
             ("user[password]=a&user%5Bpassword%5D=b", "user[password]=*&user%5Bpassword%5D=*"),
             ("a; name=\"pwd\"\r\n\r\na b\r\n--B", "a; name=\"pwd\"\r\n\r\n***\r\n--B"),
