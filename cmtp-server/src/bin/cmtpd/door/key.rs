@@ -54,7 +54,8 @@ enum Command {
     Add {
         /// Name of the key, such as the program that uses it.
         name: String,
-        /// Group of the key; may be repeated [default: the name of the API]
+        /// Group of the key; may be repeated. A key for the console needs one [default: the name of
+        /// the API]
         #[arg(long, value_name = "GROUP")]
         group: Vec<String>,
         /// Give an existing user a second key. Once they use it, remove the first with --old.

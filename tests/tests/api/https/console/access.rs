@@ -117,6 +117,8 @@ fn a_name_that_the_console_has_too_needs_its_api() {
 fn a_key_for_the_console_has_no_default_group() {
     let console = Console::new("");
     let node = &console.scene.node;
+    let help = node.cmtpd(&["api-key", "add", "--help"]).succeeded().out();
+    assert!(help.contains("A key for the console needs one"), "{help}");
     let file = console.scene.home.file("console.json").display().to_string();
     for place in [["--for", "console"], ["--file", file.as_str()]] {
         let add = [&["api-key", "add", "clerk"][..], &place[..]].concat();
