@@ -1,5 +1,6 @@
 //! [WHD-6] Finds passwords and tokens under their usual names, in JSON, a form or a query.
 
+use std::cell::LazyCell;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -78,6 +79,11 @@ impl Scanner {
         };
         self.is_form = self.is_form.or_else(|| starts_form(bytes));
         let parameter = if self.is_form == Some(true) { Value::Parameter } else { Value::Word };
+        let is_grant = LazyCell::new(|| GRANT.iter().all(|it| memmem::find(bytes, it).is_some()));
+        let has_state = LazyCell::new(|| {
+            let mut places = memmem::find_iter(bytes, b"state=");
+            places.any(|at| bytes[..at].last().is_none_or(|it| b"&?#".contains(it)))
+        });
         let mut read = 0;
         if let Some(mut value) = self.open {
             read = start + value.length(&bytes[start..]);
@@ -90,7 +96,12 @@ impl Scanner {
                 b':' => in_json(bytes, at),
                 _ => in_form(bytes, at, parameter).or_else(|| in_part(bytes, at)),
             };
-            let named = named.filter(|(name, _, rest)| *name != TOKEN || rest.starts_with(b"eyJ"));
+            let named = named.filter(|&(name, value, rest)| match name {
+                TOKEN => rest.starts_with(b"eyJ"),
+                // An address or an order has a code and a state too.
+                CODE => *is_grant || bytes[at] == b'=' && value.is_long(rest) && *has_state,
+                _ => true,
+            });
             let Some((name, mut value, rest)) = named else { continue };
             let from = bytes.len() - rest.len();
             read = from + value.length(rest);
@@ -114,6 +125,11 @@ impl Scanner {
 }
 
 impl Value {
+    /// Returns whether the value at the start of `bytes` is long enough to be a random secret.
+    fn is_long(mut self, bytes: &[u8]) -> bool {
+        bytes.get(..RANDOM_MIN).is_some_and(|it| self.length(it) == RANDOM_MIN)
+    }
+
     /// Returns how many of `bytes` belong to the value.
     fn length(&mut self, bytes: &[u8]) -> usize {
         let end = bytes.iter().position(|byte| match self {
@@ -208,7 +224,7 @@ fn in_part(bytes: &[u8], equals: usize) -> Option<Named<'_>> {
 fn name_at_end(key: &[u8], is_start: impl Fn(&[u8]) -> bool) -> Option<&'static str> {
     // Most keys must cost no more than this.
     let end = key.last_chunk::<2>()?.map(|it| it | 0x20);
-    if !matches!(&end, b"en" | b"et" | b"ey" | b"on" | b"rd" | b"wd") {
+    if !matches!(&end, b"de" | b"en" | b"er" | b"et" | b"ey" | b"on" | b"rd" | b"wd") {
         return None;
     }
     let mut names = NAMES.iter().copied().filter(|name| name.as_bytes().last_chunk() == Some(&end));
@@ -228,13 +244,17 @@ fn strip_name<'a>(mut key: &'a [u8], name: &str) -> Option<&'a [u8]> {
     Some(key)
 }
 
-const NAMES: [&str; 16] = [
+const NAMES: [&str; 20] = [
     "access_token",
     "api_key",
+    "client_assertion",
     "client_secret",
     "client_token",
+    CODE,
+    "code_verifier",
     "confirm_password",
     "current_password",
+    "device_code",
     "id_token",
     "new_password",
     "old_password",
@@ -246,8 +266,8 @@ const NAMES: [&str; 16] = [
     "refresh_token",
     TOKEN,
 ];
-/// Each name has one of these.
-const STEMS: [[u8; 3]; 5] = [*b"ecr", *b"key", *b"pwd", *b"ssw", *b"tok"];
+/// Each name has one of these. The vectorized search takes at most 64 spellings, and each stem has 8.
+const STEMS: [[u8; 3]; 6] = [*b"ass", *b"cod", *b"ecr", *b"key", *b"pwd", *b"tok"];
 /// In `multipart/form-data`, the name follows its `=`.
 const PART_STEM: [u8; 3] = *b"e=\"";
 /// `None` on a processor without the needed vector instructions.
@@ -257,6 +277,12 @@ static STEM_SEARCH: LazyLock<Option<Searcher>> =
 const VECTORIZED_MIN: usize = 64;
 /// The name that counts only for a JWT.
 const TOKEN: &str = "token";
+/// The name that counts only in OAuth's redirect and in its request for a token (RFC 6749 section 4.1).
+const CODE: &str = "code";
+/// The words of that request.
+const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
+/// Bytes. A shorter value under a common name is more likely a postal code or a word.
+const RANDOM_MIN: usize = 16;
 /// The characters of a token, or of an encoded password, besides letters and digits.
 const IN_WORD: &[u8] = b"-._~+/=%*!@$'()";
 /// Bytes, enough for the longest name with its punctuation and some white space.
@@ -324,8 +350,32 @@ mod tests {
         for (name, padding) in NAMES.iter().flat_map(|name| paddings().map(|it| (name, it))) {
             let mixed = name.replace('s', "S").replace('k', "K").replace('_', "");
             for name in [name.to_lowercase(), name.to_uppercase(), mixed] {
-                let text = format!("monkey=1&{name}=eyJa.b.c{padding}");
+                let text =
+                    format!("grant_type=authorization_code&monkey=1&{name}=eyJa.b.c{padding}");
                 assert_eq!(with_mask(&[text.as_bytes()]), text.replace("eyJa.b.c", "********"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_code_is_masked_only_in_oauth() {
+        // [WHD-6]
+        const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
+        for (text, is_masked) in [
+            ("code=VALUE&grant_type=authorization_code", true),
+            (r#"{"grant_type":"authorization_code","code":"VALUE"}"#, true),
+            ("https://app.example/back?code=VALUE&state=1", true),
+            ("state=1&code=VALUE", true),
+            (r#"{"code":"get('/a?pwd=VALUE&b')"}"#, true),
+            ("code=VALUE&estate=1", false),
+            ("state=CA&code=94103&street=VALUE", false),
+            ("state=1&zip_code=VALUE", false),
+            (r#"{"code":"VALUE","state":"open","authorization_code":"1"}"#, false),
+        ] {
+            for padding in paddings() {
+                let text = text.replace("VALUE", LONG) + &padding;
+                let shown = if is_masked { "*".repeat(LONG.len()) } else { LONG.to_owned() };
+                assert_eq!(with_mask(&[text.as_bytes()]), text.replace(LONG, &shown));
             }
         }
     }
