@@ -19,6 +19,8 @@ pub(crate) struct Scanner {
     open: Option<Value>,
     /// Whether the text is a form. `None` until its start shows that.
     is_form: Option<bool>,
+    /// Whether the text is a query or a header.
+    is_field: bool,
 }
 
 /// The syntax of a value.
@@ -42,7 +44,7 @@ impl Scanner {
 
     /// Like [`Self::whole`], for a query, or a header that may have one.
     pub(crate) fn field(bytes: &[u8], echoes: &[Vec<u8>]) -> Vec<Range<usize>> {
-        Self { is_form: Some(true), ..Self::default() }.find(bytes, echoes, false)
+        Self { is_form: Some(true), is_field: true, ..Self::default() }.find(bytes, echoes, false)
     }
 
     /// Like [`Self::whole`], for a body that pieces may follow. It allocates nothing unless it finds a secret.
@@ -100,6 +102,7 @@ impl Scanner {
                 TOKEN => rest.starts_with(b"eyJ"),
                 // An address or an order has a code and a state too.
                 CODE => *is_grant || bytes[at] == b'=' && value.is_long(rest) && *has_state,
+                KEY => self.is_field && bytes[at] == b'=' && value.is_long(rest),
                 _ => true,
             });
             let Some((name, mut value, rest)) = named else { continue };
@@ -244,7 +247,7 @@ fn strip_name<'a>(mut key: &'a [u8], name: &str) -> Option<&'a [u8]> {
     Some(key)
 }
 
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 21] = [
     "access_token",
     "api_key",
     "client_assertion",
@@ -256,6 +259,7 @@ const NAMES: [&str; 20] = [
     "current_password",
     "device_code",
     "id_token",
+    KEY,
     "new_password",
     "old_password",
     "passwd",
@@ -281,6 +285,8 @@ const TOKEN: &str = "token";
 const CODE: &str = "code";
 /// The words of that request.
 const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
+/// The name that counts only in a query, where some APIs take their key.
+const KEY: &str = "key";
 /// Bytes. A shorter value under a common name is more likely a postal code or a word.
 const RANDOM_MIN: usize = 16;
 /// The characters of a token, or of an encoded password, besides letters and digits.
@@ -347,7 +353,8 @@ mod tests {
     #[test]
     fn every_name_is_found_in_any_case() {
         // [WHD-6]
-        for (name, padding) in NAMES.iter().flat_map(|name| paddings().map(|it| (name, it))) {
+        let names = NAMES.iter().filter(|it| **it != KEY);
+        for (name, padding) in names.flat_map(|name| paddings().map(|it| (name, it))) {
             let mixed = name.replace('s', "S").replace('k', "K").replace('_', "");
             for name in [name.to_lowercase(), name.to_uppercase(), mixed] {
                 let text =
@@ -377,6 +384,23 @@ mod tests {
                 let shown = if is_masked { "*".repeat(LONG.len()) } else { LONG.to_owned() };
                 assert_eq!(with_mask(&[text.as_bytes()]), text.replace(LONG, &shown));
             }
+        }
+    }
+
+    #[test]
+    fn a_long_key_is_masked_only_in_a_query() {
+        // [WHD-6]
+        for (text, is_masked) in [
+            ("key=AIzaSyD-9tSrke72PouQ", true),
+            ("https://app.example/map?q=1&Key=AIzaSyD-9tSrke72PouQ&z=2", true),
+            ("key=color&value=a-rather-long-value", false),
+            ("sort_key=AIzaSyD-9tSrke72PouQ", false),
+            (r#"{"key":"AIzaSyD-9tSrke72PouQ"}"#, false),
+        ] {
+            let places = Scanner::field(text.as_bytes(), &[]);
+            let values = Vec::from_iter(places.into_iter().map(|it| &text[it]));
+            assert_eq!(values, Vec::from_iter(is_masked.then_some("AIzaSyD-9tSrke72PouQ")));
+            assert_eq!(with_mask(&[text.as_bytes()]), text);
         }
     }
 

@@ -75,6 +75,7 @@ impl Site {
             Owner { user: user.id.clone(), since, credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
+        let has_query = request.uri().query().is_some();
         let wants_events = is_events(request.headers().get(header::ACCEPT));
         let key_header = request.extensions_mut().remove::<KeyHeader>();
         let uri = is_anonymous.then(|| request.uri().clone());
@@ -120,7 +121,7 @@ impl Site {
                     self.recent_users.add(presented, user);
                     visit.line.set_user(user, None);
                 }
-                if !has_secret && presented.allows_link(&method, &response) {
+                if !has_secret && presented.allows_link(&method, has_query, &response) {
                     proofs::add_link(&*self.proofs, &mut response, &owner);
                 }
             }

@@ -76,7 +76,12 @@ impl Presented {
     }
 
     /// [DOR-36] Returns whether a response may have a link.
-    pub(crate) fn allows_link(&self, method: &Method, response: &Response) -> bool {
+    pub(crate) fn allows_link(
+        &self,
+        method: &Method,
+        has_query: bool,
+        response: &Response,
+    ) -> bool {
         let is_shared = || match self.has_authorization {
             true => might_be_shared_if_authorized(method, response.headers()),
             false => might_be_shared(method, response.headers()),
@@ -85,8 +90,9 @@ impl Presented {
             // The credential may be public, such as the key of a web application.
             return !(self.has_other_secrets && is_shared());
         }
-        // Anyone who sees this link gets the proof.
+        // Anyone who sees this link gets the proof. A query may have the API's key under any name.
         let is_personal = self.may_identify
+            || has_query
             || response.headers().contains_key(header::SET_COOKIE)
             || response.extensions().get::<IdentifiedUser>().is_some();
         !is_personal && !is_shared()

@@ -249,7 +249,7 @@ async fn forward_token(is_known_to_forwarder: bool, error: &str) {
     let door = ApiDoor::spawn(&mut command);
     let token = sign(1, &json!({ "iss": "https://login.example", "sub": "bob" }));
     for method in ["GET", "POST"] {
-        let response = Call::new(&format!("{method} /?key={token}")).to(&door);
+        let response = Call::new(&format!("{method} /?note={token}")).to(&door);
         assert_eq!(response.status(), 400, "{response}");
         assert_has(&response.to_string(), &[error]);
     }

@@ -78,6 +78,7 @@ fn a_call_without_a_credential_has_a_link_only_if_it_is_nobodys() {
         ("GET /", none, private, true),
         ("GET /", none, ("cache-control", "private=\"a\""), false),
         ("POST /", none, cacheable, true),
+        ("POST /?appid=sk_1", none, private, false),
         ("GET /", none, ("cache-control", "no-store"), true),
         ("GET /", none, cacheable, false),
         ("GET /", ("authorization", ""), cacheable, false),
