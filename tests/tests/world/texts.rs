@@ -64,6 +64,12 @@ fn passphrase_unlocks_in_any_equivalent_spelling() {
 }
 
 #[test]
+fn login_help_says_when_a_providers_session_ends() {
+    let help = Home::empty().cmtp(["login", "--help"]).succeeded().out();
+    assert!(help.contains("for a day if you log in with an identity provider"), "{help}");
+}
+
+#[test]
 fn token_is_accepted_as_pasted() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--read", "0xS:echo"]);

@@ -31,9 +31,9 @@ use crate::terminal;
 /// Open a session at a node.
 ///
 /// The node states its requirements and offers a scope, which you accept or decline. The resulting
-/// grant lasts for weeks, and calls renew its short-lived tokens automatically. You need only your
-/// identity; the operator does not have to act. Your previous session at this node from this
-/// machine is closed.
+/// grant lasts for weeks, or by default for a day if you log in with an identity provider. Calls
+/// renew its short-lived tokens automatically. You need only your identity; the operator does not
+/// have to act. Your previous session at this node from this machine is closed.
 ///
 ///   cmtp login cmtp://127.0.0.1
 ///   cmtp login cmtp://node.example --yes
