@@ -144,7 +144,14 @@ impl ContentSearch<'_> {
         }
         let has_plain_strings =
             at.has_plain_strings || PLAIN_STRINGS.iter().any(|it| kind.ends_with(it));
-        if kind.starts_with("font/") || has_plain_strings || body.text().is_some() {
+        if kind.starts_with("font/") {
+            return None;
+        }
+        let has_file = || EMBEDDED_FILES.iter().any(|it| memmem::find(bytes, it).is_some());
+        if has_base64_file(bytes) || has_plain_strings && has_file() {
+            return Some(SearchGap::EmbeddedFile);
+        }
+        if has_plain_strings || body.text().is_some() {
             return None;
         }
         if bytes.contains(&0) {
@@ -184,12 +191,56 @@ fn has_packed_file(bytes: &[u8], is_continued: bool) -> bool {
     (!is_continued).then_some(bytes).into_iter().chain(parts).any(is_packed)
 }
 
+/// Returns whether the bytes have a `data:` URL in Base64, or Base64 that begins like a known kind of file.
+fn has_base64_file(bytes: &[u8]) -> bool {
+    // JSON may escape a slash, and a form does.
+    let is_base64 = |it: &u8| {
+        it.is_ascii_alphanumeric() || matches!(it, b'+' | b'/' | b'-' | b'_' | b'\\' | b'%')
+    };
+    let has_url = DATA_URLS.iter().any(|mark| {
+        memmem::find_iter(bytes, mark).any(|at| bytes.get(at + mark.len()).is_some_and(is_base64))
+    });
+    let mut long = bytes.split(|it| !is_base64(it)).filter(|it| it.len() >= BASE64_FILE_MIN);
+    has_url
+        || long.any(|text| {
+            // MP4, QuickTime and HEIC have `ftyp` after a length.
+            text[5..].starts_with(b"GZ0eX")
+                || BASE64_FILES.iter().any(|it| text.starts_with(it.as_bytes()))
+        })
+}
+
 /// The bytes whose search takes about as long as the start of a part, and of a decompression.
 const PART_COST: usize = 256;
 const DECODER_COST: usize = 4096;
 const CODED_FILES: [(&[u8], &str); 2] = [(b"\x1f\x8b\x08", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd")];
 /// PDF, ZIP with the office formats, xz and 7-Zip.
 const PACKED_FILES: [&[u8]; 4] = [b"%PDF-", b"PK\x03\x04", b"\xfd7zXZ", b"7z\xbc\xaf"];
+/// The signatures that random bytes rarely have: PDF, ZIP, gzip, PNG, JPEG, GIF, WebP, WAV, Ogg and MP4.
+const EMBEDDED_FILES: [&[u8]; 14] = [
+    b"%PDF-",
+    b"PK\x03\x04",
+    b"\x1f\x8b\x08\0",
+    b"\x1f\x8b\x08\x08",
+    b"\x89PNG",
+    b"\xff\xd8\xff\xe0",
+    b"\xff\xd8\xff\xe1",
+    b"\xff\xd8\xff\xdb",
+    b"GIF89a",
+    b"WEBPVP8",
+    b"WAVEfmt ",
+    b"OggS\0",
+    b"\0\x18ftyp",
+    b"\0\x20ftyp",
+];
+/// In Base64: PDF, ZIP, older office files, gzip, zstd, PNG, JPEG with its escapes, GIF, TIFF, WebP and WAV, MP3, Ogg,
+/// FLAC and WebM.
+const BASE64_FILES: [&str; 18] = [
+    "JVBERi", "UEsDB", "0M8R4K", "H4sI", "KLUv", "iVBORw", "/9j/", "_9j_", "\\/9j\\/", "%2F9j%2F",
+    "R0lGOD", "SUkqA", "TU0AK", "UklGR", "SUQz", "T2dnUw", "ZkxhQ", "GkXfo",
+];
+/// Characters. A line of wrapped Base64 has at least 60.
+const BASE64_FILE_MIN: usize = 60;
+const DATA_URLS: [&str; 2] = [";base64,", "%3Bbase64%2C"];
 /// The starts of the media types that may show or speak a text without containing its bytes.
 const MEDIA: [&str; 3] = ["image/", "audio/", "video/"];
 /// The ends of the binary media types whose strings are plain UTF-8.

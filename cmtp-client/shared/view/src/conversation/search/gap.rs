@@ -19,6 +19,8 @@ pub enum SearchGap {
     PackedFile,
     /// A body has an image or a recording, of which only the metadata was searched.
     Media,
+    /// A body has a file in Base64, or among binary data such as Protobuf.
+    EmbeddedFile,
     /// A body is neither text nor of a format whose strings can be searched.
     Binary,
     /// A body is text, but not in UTF-8 and without the name of its charset.
@@ -60,6 +62,7 @@ impl fmt::Display for SearchGap {
             Self::Body(gap) => return write!(f, "a body was not fully read, because {gap}"),
             Self::PackedFile => "a body has a PDF, ZIP or other compressed file",
             Self::Media => "a body has an image, audio or video",
+            Self::EmbeddedFile => "a body contains a file, such as an image in Base64",
             Self::Binary => "a body has binary data of an unknown format",
             Self::UnstatedCharset => "a body is not in UTF-8, and does not state its charset",
             Self::TransferEncoding => "a body has a part in quoted-printable or Base64",

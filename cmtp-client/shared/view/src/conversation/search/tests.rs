@@ -187,6 +187,44 @@ fn a_body_is_found_or_is_a_gap_unless_its_format_hides_no_text() {
 }
 
 #[test]
+fn a_file_within_a_body_is_a_gap() {
+    // [ERA-10]
+    let check = |kind: &str, body: &[u8], has_file: bool| {
+        for layers in calls(&[("content-type", kind)], body, 7) {
+            let expected = (0, has_file.then_some(SearchGap::EmbeddedFile));
+            assert_eq!(run(TextSearch::new(b"ada@"), layers), expected, "{}", body.escape_ascii());
+        }
+    };
+    let files: [(&[u8], bool); 8] = [
+        (b"%PDF-1.7", true),
+        (b"PK\x03\x04", true),
+        (b"\x89PNG\r\n", true),
+        (b"\xff\xd8\xff\xe0", true),
+        (b"RIFF\x24\0\0\0WAVEfmt ", true),
+        (b"\0\0\0\x18ftypmp42", true),
+        (b"{\"alg\":\"EdDSA\"}", false),
+        (b"\x3f\x80\0\0", false),
+    ];
+    for (start, is_file) in files {
+        let file = [start, &[0; 60][..]].concat();
+        let base64 = data_encoding::BASE64.encode(&file);
+        for text in [base64.replace('/', "\\/"), base64] {
+            check("application/json", format!(r#"{{"data":"{text}"}}"#).as_bytes(), is_file);
+        }
+        let message = [&b"\x08\x01\x12\x40"[..], &file[..]].concat();
+        check("application/x-protobuf", &message, is_file);
+        check("application/grpc", &grpc(0, &message), is_file);
+    }
+    for (text, has_file) in [
+        (r#"{"url":"data:text/plain;base64,YWRhQA=="}"#, true),
+        ("url=data%3Atext%2Fplain%3Bbase64%2CYWRhQA", true),
+        (r#"{"hint":"Send data:image/png;base64,<DATA>","id":"H4sI"}"#, false),
+    ] {
+        check("text/plain", text.as_bytes(), has_file);
+    }
+}
+
+#[test]
 fn fields_are_read_as_clients_send_them_and_only_some_are_content() {
     for (step, name, value, is_content) in [
         (Step::ORIGIN, "x-name", &b"Ann M\xfcller"[..], true),
