@@ -43,8 +43,8 @@ pub use self::{
     backend::lapse::{CutCause, Lapse},
     backend::link_token::LinkToken,
     backend::local::{
-        IdentifiedUser, JournalIndex, KeySince, LocalHead, LocalNode, LocalRequest, SealedPart,
-        SecretSides, Sender, UncheckedCaller,
+        IdentifiedUser, JournalIndex, LocalHead, LocalNode, LocalRequest, SealedPart, SecretSides,
+        Sender, UncheckedCaller,
     },
     backend::routes::Route,
     error_log::{ErrorLog, without_keys},

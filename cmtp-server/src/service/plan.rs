@@ -105,8 +105,6 @@ pub(crate) struct Request<'a> {
     pub(crate) is_in_node: bool,
     /// The address of that listener's client. It is in no layer.
     pub(crate) listener_client: Option<IpAddr>,
-    /// The time at which the name of that client's API key was added.
-    pub(crate) key_since: Option<u64>,
     pub(crate) names: &'a ConfiguredNames,
     pub(crate) issuers: &'a Issuers,
     /// [STT-12] Whether the request may create this key of State.

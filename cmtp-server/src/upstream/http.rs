@@ -314,13 +314,8 @@ impl HttpService {
                 {
                     mcp::check_ends_session(&line.method, &headers)?;
                 }
-                // [MCP-11] A name that was added again is another user's. No user's ID has a zero byte.
-                let owner = match request.key_since {
-                    Some(since) => [caller, b"\0", &since.to_be_bytes()].concat(),
-                    None => caller.to_vec(),
-                };
-                let tasks = (!knows_caller).then(|| key.tasks(&owner));
-                Some(Box::new(check.enter(key.owner(&owner), tasks, &mut headers, data)?))
+                let tasks = (!knows_caller).then(|| key.tasks(caller));
+                Some(Box::new(check.enter(key.owner(caller), tasks, &mut headers, data)?))
             }
             _ => None,
         };

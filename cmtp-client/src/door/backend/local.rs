@@ -125,8 +125,6 @@ pub struct Sender {
     pub address: IpAddr,
     /// Empty unless the API checks its own credentials.
     pub unchecked: UncheckedCaller,
-    /// Set if the user has sent an API key.
-    pub key_since: Option<KeySince>,
     /// The listener's span, if it makes spans.
     pub span: Option<TraceParent>,
     /// Whether the user gets the response's frames.
@@ -141,10 +139,6 @@ pub struct UncheckedCaller {
     /// [DOR-37] The user that the API has recently named for the same credentials.
     pub last_user: Option<String>,
 }
-
-/// The time at which an API key's name was added, in microseconds since 1970, as an extension of the HTTP request.
-#[derive(Clone, Copy, Debug)]
-pub struct KeySince(pub u64);
 
 /// The user that the API has named, such as `api/acme`, as an extension of the HTTP response.
 #[derive(Clone, Debug)]

@@ -193,7 +193,6 @@ impl ApiProxy {
             user: Arc::clone(&user.identity),
             address: address.0,
             unchecked: head.extensions.get().cloned().unwrap_or_default(),
-            key_since: head.extensions.get().copied(),
             span: head.extensions.get().copied(),
             wants_frames: inline.is_some(),
         });

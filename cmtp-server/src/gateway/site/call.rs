@@ -8,8 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use cmtp_client::door::{
-    CutCause, IdentifiedUser, KeySince, Lapse, Problem, SecretSides, UncheckedCaller, User,
-    WebSocket,
+    CutCause, IdentifiedUser, Lapse, Problem, SecretSides, UncheckedCaller, User, WebSocket,
 };
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
@@ -90,9 +89,6 @@ impl Site {
             }
             (None, _) => {
                 request.extensions_mut().insert(lapse.clone());
-                if since > 0 {
-                    request.extensions_mut().insert(KeySince(since));
-                }
                 let request = request.map(|body| {
                     Self::metered(body, &lapse, &permit, Role::Request, has_messages, None)
                 });

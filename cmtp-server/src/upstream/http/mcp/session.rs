@@ -35,7 +35,7 @@ impl SessionKey {
         Self(derive(&key, format!("mcp sessions of {api}").as_bytes()))
     }
 
-    /// `caller` starts with a user's ID, or is the key of a caller without a user.
+    /// `caller` is a user's ID, or the key of a caller without a user.
     pub(in crate::upstream::http) fn owner(&self, caller: &[u8]) -> Owner {
         Owner(derive(&self.0, caller))
     }

@@ -3,8 +3,7 @@
 use cmtp_tests::OutputExt;
 use cmtp_tests::witness::until;
 
-use super::tasks::{creation, result_of, start};
-use super::{JSON, Public, SEARCH, Tools, Way, add_key, config, message, post, tool_call};
+use super::{Public, SEARCH, Tools, Way, config, message, post, tool_call};
 use crate::api::client::Call;
 use crate::api::upstream::{HOLD, Upstream};
 
@@ -45,28 +44,6 @@ fn only_its_owner_can_use_a_session() {
     tools.public.scene.node.kill();
     tools.public.scene.node.restart();
     assert_eq!(tools.listener().send(ping(&own)).status(), 200);
-}
-
-#[test]
-fn a_name_that_is_added_again_has_no_earlier_session_or_task() {
-    // [MCP-11] [MCP-13]
-    let tools = Tools::new();
-    let node = &tools.public.scene.node;
-    let session = tools.ada().open_session();
-    tools.ada().responded(start(), JSON, &creation("t1"));
-    let ping = || post(&message("ping")).header(SESSION, &session);
-
-    let key = add_key(node, &["ada", "--next"]);
-    let same = Way { key: Some(&key), ..tools.listener() };
-    for call in [ping(), result_of("t1")] {
-        assert_eq!((same.send(call).status(), same.scene.upstream.take().len()), (200, 1));
-    }
-
-    node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
-    let key = add_key(node, &["ada"]);
-    let other = Way { key: Some(&key), ..tools.listener() };
-    other.stopped(ping(), 404);
-    other.is_denied(result_of("t1"));
 }
 
 #[test]
