@@ -13,7 +13,7 @@ def test_response_has_a_proof_that_cmtp_verifies(world, server, node, tmp_path):
     response = node.call("0xS:echo", "hé", fields={"journal": "wal"})
     assert (response.status, response.text, node.did, node.caller) == (200, "hé", server.did, world.caller)
     response.save(tmp_path / "a.cmtp")
-    world.run("cmtp", "verify", tmp_path / "a.cmtp", "--asked", "0xS:echo", "--data", "hé", "--id", response.id)
+    world.run("cmtp", "verify", tmp_path / "a.cmtp", "--pin", server.did, "--asked", "0xS:echo", "--data", "hé", "--id", response.id)
     with pytest.raises(FileNotFoundError, match="missing"):
         response.save(tmp_path / "missing/a.cmtp")
 

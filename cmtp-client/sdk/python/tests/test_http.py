@@ -170,7 +170,7 @@ def test_async_openai_gets_proofs(world, server, library, gate, tmp_path):
 
     asyncio.run(main())
     check_chat(server, (tmp_path / "chat.cmtp").read_bytes(), b"[DONE]")
-    world.run("cmtp", "verify", tmp_path / "chat.cmtp")
+    world.run("cmtp", "verify", tmp_path / "chat.cmtp", "--pin", server.did)
 
 
 def check_chat(node, proof, part):
@@ -191,4 +191,4 @@ def test_proofs_get_timestamps_and_inclusion_proofs(world, server, tmp_path):
                 node.transport("orders", **{option: "nowhere"})
         transport = node.transport("orders", proofs=tmp_path / "proofs", tsa=url, witnesses=tmp_path / "policy")
         proof = cmtp.proof_of(httpx.Client(transport=transport).get("http://orders/v1/a")).path
-        until(lambda: "(R1)" in (it := world.attempt("cmtp", "verify", proof, "--tsa-roots", tmp_path / "root.pem").stdout) and "existed by" in it)
+        until(lambda: "(R1)" in (it := world.attempt("cmtp", "verify", proof, "--pin", server.did, "--tsa-roots", tmp_path / "root.pem").stdout) and "existed by" in it)
