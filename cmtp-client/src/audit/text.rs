@@ -24,7 +24,7 @@ pub(crate) struct RecordSearch<'a> {
     unsearched: usize,
     is_in_fields: fn(&TextSearch, &Link) -> bool,
     budget: Option<SearchBudget>,
-    read: fn(u64, &Record) -> Option<Vec<Link>>,
+    finds_secrets: bool,
 }
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl<'a> RecordSearch<'a> {
             unsearched: 0,
             is_in_fields: TextSearch::is_in_fields,
             budget: None,
-            read: readable_links,
+            finds_secrets: false,
         }
     }
 
@@ -76,7 +76,7 @@ impl<'a> RecordSearch<'a> {
 
     /// Also finds the secrets that the journal has in clear.
     pub(super) fn with_secrets(self) -> Self {
-        Self { read: stored_links, ..self }
+        Self { finds_secrets: true, ..self }
     }
 
     pub(super) fn extent(self, extent: Extent) -> Self {
@@ -89,14 +89,14 @@ impl<'a> RecordSearch<'a> {
 
     /// Returns a second search for the same text, which has read nothing.
     pub(super) fn again(&self) -> Self {
-        let Self { text, ignores_case, extent, is_in_fields, read, .. } = *self;
+        let Self { text, ignores_case, extent, is_in_fields, finds_secrets, .. } = *self;
         let start = self.start.clone();
         Self {
             ignores_case,
             extent,
             start,
             is_in_fields,
-            read,
+            finds_secrets,
             budget: self.budget.clone(),
             ..Self::new(text)
         }
@@ -147,11 +147,14 @@ impl<'a> RecordSearch<'a> {
             is_unreadable: false,
             is_in_user: false,
         });
-        let own = if decoded.is_none() { (self.read)(index, record) } else { None };
-        let links = decoded.or(own.as_deref());
+        let links = match decoded {
+            _ if self.finds_secrets => stored_links(index, record),
+            Some(links) => Some(without_secrets(links.to_vec())),
+            None => readable_links(index, record),
+        };
         message.is_unreadable |= links.is_none();
         let mut is_found = false;
-        for link in links.into_iter().flatten() {
+        for link in links.iter().flatten() {
             is_found |= (self.is_in_fields)(&message.search, link) | message.search.push(link);
             message.is_in_user |= message.search.is_in_user(link);
         }
@@ -220,14 +223,17 @@ pub fn record_links(index: u64, record: &Record) -> Vec<Link> {
 
 /// [WHD-11] Returns the layers for a search, which must not confirm a guess of a secret.
 pub(super) fn readable_links(index: u64, record: &Record) -> Option<Vec<Link>> {
-    let mut links = stored_links(index, record)?;
+    stored_links(index, record).map(without_secrets)
+}
+
+fn without_secrets(mut links: Vec<Link>) -> Vec<Link> {
     mask_secrets(&mut links, MaskDepth::Plain);
-    Some(links)
+    links
 }
 
 fn stored_links(index: u64, record: &Record) -> Option<Vec<Link>> {
     let content = record.hidden.content(&record.entry.seal)?;
-    read_shown(content, u32::from(record.begin != index)).ok()
+    read_shown(content, u32::from(record.begin != index), record.entry.layers).ok()
 }
 
 /// Eight compressed bodies of the largest size, or hundreds of streams of events.

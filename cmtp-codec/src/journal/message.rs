@@ -235,14 +235,18 @@ pub fn read_links(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> 
 
 /// Like [`read_links`], with the texts of masked parts. The links then have other hashes.
 ///
+/// `end` is the record's [`Entry::layers`](crate::Entry::layers). It places the texts, so `number` may be 1 for any
+/// record but a message's first.
+///
 /// # Errors
 /// Returns [`RecordError`] if a frame is malformed or out of order.
-pub fn read_shown(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> {
+pub fn read_shown(frames: Bytes, number: u32, end: u32) -> Result<Vec<Link>, RecordError> {
     let (masked, frames) = Masked::split(frames)?;
     let mut links = read_links(frames, number)?;
-    Masked::show(&masked, &mut links, number);
+    let first = end.saturating_sub(links.len() as u32);
+    Masked::show(&masked, &mut links, first);
     for frame in &masked {
-        let link = frame.layer.checked_sub(number).and_then(|at| links.get_mut(at as usize));
+        let link = frame.layer.checked_sub(first).and_then(|at| links.get_mut(at as usize));
         if let Some(Link::Layer(layer)) = link {
             frame.mark_without_text(layer);
         }

@@ -196,7 +196,7 @@ mod tests {
         let mut frames = BytesMut::new();
         serve.encode(&mut frames);
         let stored = stored_frames(frames.freeze(), 3, &masking.frames, withheld, status).unwrap();
-        let links = read_shown(stored.freeze(), 3).unwrap();
+        let links = read_shown(stored.freeze(), 3, 4).unwrap();
         let stored = links[0].layer().unwrap();
         assert!(matches!(stored.body, Body::Withheld(_)) && stored.public.is_empty());
     }

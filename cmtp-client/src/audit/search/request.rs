@@ -93,7 +93,8 @@ impl Request {
             Content::Redacted => record.hidden.cores(&entry.seal),
             _ => None,
         };
-        let mut links = frames.and_then(|frames| read_shown(frames, 0).ok()).unwrap_or_default();
+        let links = frames.and_then(|frames| read_shown(frames, 0, entry.layers).ok());
+        let mut links = links.unwrap_or_default();
         mask_secrets(&mut links, MaskDepth::Fields);
         let is_damaged =
             links.is_empty() && matches!(content, Content::Readable | Content::Redacted);
@@ -156,7 +157,8 @@ impl Request {
             && self.links.len() == FORWARDED_LAYERS;
         if needs_layers {
             let frames = record.hidden.content(&record.entry.seal);
-            match frames.and_then(|frames| read_shown(frames, FORWARDED_LAYERS as u32).ok()) {
+            let (first, end) = (FORWARDED_LAYERS as u32, record.entry.layers);
+            match frames.and_then(|frames| read_shown(frames, first, end).ok()) {
                 Some(links) => self.links.extend(links),
                 None => self.content = Content::Damaged,
             }

@@ -113,5 +113,6 @@ fn decrypt(
         (false, true) => hidden.cores(&entry.seal),
         (false, false) => return Ok(None),
     };
-    read_shown(frames.ok_or(RecordError::OtherKey)?, u32::from(*begin != index)).map(Some)
+    read_shown(frames.ok_or(RecordError::OtherKey)?, u32::from(*begin != index), entry.layers)
+        .map(Some)
 }
