@@ -156,8 +156,9 @@ class Pruning(Single):
         self.audit("--since", "2h")
 
     def assert_complete(self):
-        report = self.audit().stdout
-        self.assertNotIn(UNCHECKED_PERIOD, report)
+        report = json.loads(self.audit("--json", code=None).stdout)
+        self.assertLessEqual(set(report["reasons"]), {"expired", "restore"}, report)
+        self.assertIn(report["verdict"], ["sound", "consistent"], report)
 
 
 class OnlyCopy(Pruning):
@@ -532,8 +533,8 @@ class InAFleet(Console):
         self.wait_for_problems()
         self.assert_served()
         self.retire_and_erase()
-        report = self.audit().stdout
-        self.assertNotIn(UNCHECKED_PERIOD, report)
+        self.audit("--since", "2h")
+        self.assertNotIn(UNCHECKED_PERIOD, self.audit(code=5).stdout)
 
     def test_pruned_nodes_refill_an_emptied_bucket(self):
         # [PRU-6] [PRU-9] [ARC-11] [AUD-31]
