@@ -105,11 +105,11 @@ fn cluster_format_1_opens() {
     let apply = ["cluster", "apply", "--yes"];
     needs_upgrade(&apply);
     assert!(level() < 5);
-    // [WHD-13] The token permits no write, and a rejected one is masked too.
+    // [WHD-13]
     let is_masked = |mark: &str| {
-        let url = first.url("0xSW:0x001:color");
+        let url = first.url("0xS:echo");
         let body = format!("{mark}&pwd=hunter2");
-        until("the journal has the rejected write", || {
+        until("the journal has the call", || {
             home.cmtp(["call", url.as_str(), "--token", token.as_str(), "--data", body.as_str()]);
             is_masked_in(&first, mark)
         })

@@ -49,7 +49,7 @@ const CLEAR: &[(&str, &str)] = &[
     ("the whole fleet", "fleet recover, fleet maintain"),
     ("no node", "init, demo, check-config, issuer check, witness, bench, man, completions"),
     ("a door's files", "door erase, door policy"),
-    ("one node's process or files", "serve, console, restore, mine, keys export-root"),
+    ("one node's process or files", "serve, console, restore, mine, unmask, keys export-root"),
     ("changes nothing", "journal check, keys list, keys jwks, policy check, policy explain"),
     ("changes nothing", "api-key list, peer list, peer keys, cluster status, cluster check"),
     ("only in a cluster", "cluster invite, cluster remove, cluster transfer, cluster apply"),

@@ -31,7 +31,7 @@ fn the_console_has_the_text_and_no_secret() {
     let html = format!("{}{}", page["article"], page["matches"]);
     assert_has(&html, &["clerk", "access_token", "***********"]);
     assert!(page["masked"] == true && page["fault"].is_null() && !has_secret(&html), "{html}");
-    let saved = console.get(&format!("{}&format=response", proof_of(listed))).text();
+    let saved = console.get(&format!("{}&body=response", proof_of(listed))).text();
     assert_eq!(saved, r#"{"access_token": "***********"}"#);
     let file = console.scene.home.file("console.cmtp");
     let base64 = page["file"]["base64"].as_str().unwrap();
