@@ -61,7 +61,7 @@ try {
   }
   await page.send("Emulation.setFocusEmulationEnabled", { enabled: true });
   await page.send("Browser.grantPermissions", { permissions: ["clipboardReadWrite", "clipboardSanitizedWrite"] });
-  await page.click("#call .meta .copy");
+  await page.click(`#call .meta .copy[aria-label="Copy ${id}"]`);
   assert.equal(await page.run("navigator.clipboard.readText()"), id);
   assert.ok((await page.download(".verdict button")).includes("/v1/orders/8"));
   await page.assertSound();
