@@ -46,7 +46,7 @@ fn they_outlast_their_witness_a_restart_and_a_restore() {
     shop.node.cmtpd(&["backup", &backup]).succeeded();
     shop.restore(&backup);
     assert_witnessed(&shop, &bare, &policy);
-    assert_has(&shop.audit().exited(5).out(), &["except for 1 restore"]);
+    assert_has(&shop.audit().exited(5).out(), &[" 1 restore\n"]);
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn openssl_accepts_a_stamped_checkpoint_and_a_caller_gets_the_first_one() {
     fs::remove_file(format!("{proof}.stamp")).unwrap();
     shop.at_node("prove", &proof, &["--stamped"]).succeeded();
     assert_eq!(fs::read(format!("{proof}.stamp")).unwrap(), first);
-    assert_has(&shop.audit().exited(5).out(), &["except for 1 restore"]);
+    assert_has(&shop.audit().exited(5).out(), &[" 1 restore\n"]);
 }
 
 #[test]
