@@ -31,6 +31,8 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
     let verify = |scene: &Scene, source: &str, more: &str| {
         scene.run(format!("audit verify {source} --pin {} {more}", scene.node.did).trim_end())
     };
+    let is_logged = async || verify(&scene, "~", "--log-only --since 2h").status.success();
+    until("a checkpoint covers the last write", is_logged).await;
     let receipt = format!("--receipt {}", proof.display());
     let (archive, keys) = (scene.home.file("archive"), scene.home.file("keys"));
     scene
