@@ -357,13 +357,16 @@ fn older_archive_is_recognized_as_older() {
     person.knows_all(&node);
     let exported = person.home.cmtp(["audit", "export", arg(node.data()), arg(&archive)]);
     exported.succeeded();
-    assert_eq!(person.audit(&archive, &node).0, Some(0));
+    let audit_archive = || {
+        let audit = ["audit", "verify", arg(&archive), "--pin", &node.did, "--log-only"];
+        person.home.cmtp(audit).succeeded().both()
+    };
+    audit_archive();
     (0..3).for_each(|_| person.knows_all(&node));
     let (code, text) = person.audit(node.data(), &node);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("private keys"), "{text}");
-    let (code, text) = person.audit(&archive, &node);
-    assert_eq!(code, Some(0), "{text}");
+    let text = audit_archive();
     assert!(text.contains("an older copy") && !text.contains("private keys"), "{text}");
     // The older archive does not lower the stored checkpoint that the node must satisfy.
     let kept = fs::read_to_string(person.home.file("audited").join(&node.did["did:key:".len()..]));
