@@ -14,6 +14,9 @@ use crate::hash::{self, Digest, Salt, count16};
 use crate::key::{PublicKey, Signature};
 use crate::varint;
 
+/// Replaces the hash of a masked part without a text. No content is known to have this hash.
+pub(crate) const NO_TEXT: Digest = Digest([b'*'; 32]);
+
 /// The fields and body that one processing step adds to a message.
 ///
 /// ```
@@ -146,6 +149,12 @@ impl Layer {
     /// Returns whether any field is withheld.
     pub fn withholds_field(&self) -> bool {
         self.private.iter().any(|it| it.field().is_none())
+    }
+
+    /// [WHD-11] Returns whether a layer for a display has a masked part of which only the box has the content.
+    #[doc(hidden)]
+    pub fn lacks_masked_text(&self) -> bool {
+        self.body == Body::Withheld(NO_TEXT) || self.private.contains(&Private::Withheld(NO_TEXT))
     }
 
     /// Returns whether neither the body nor any field is withheld.

@@ -11,7 +11,7 @@ use crate::field::{Field, Private};
 use crate::hash::{self, Digest, Salt};
 use crate::http::header_name;
 use crate::journal::message::RecordError;
-use crate::layer::Layer;
+use crate::layer::{Layer, NO_TEXT};
 use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget, is_served};
 use crate::receipt::Entry;
 use crate::{framing, varint};
@@ -172,12 +172,6 @@ impl Masked {
         }
     }
 
-    /// [WHD-11] Returns whether a layer from [`read_shown`](crate::journal::read_shown) has a part of which only the
-    /// box has the content.
-    pub fn lacks_text(layer: &Layer) -> bool {
-        layer.body == Body::Withheld(NO_TEXT) || layer.private.contains(&Private::Withheld(NO_TEXT))
-    }
-
     /// Marks the parts that `layer` still withholds after [`Self::show`]. A digest has no content to search.
     pub(super) fn mark_without_text(&self, layer: &mut Layer) {
         for part in self.parts.iter().filter(|it| !Self::is_digest(&it.name)) {
@@ -321,6 +315,3 @@ fn put_sized(bytes: &[u8], out: &mut BytesMut) {
     varint::write(bytes.len() as u64, out);
     out.put_slice(bytes);
 }
-
-/// Replaces the hash of a masked part without a text. No content is known to have this hash.
-const NO_TEXT: Digest = Digest([b'*'; 32]);

@@ -12,7 +12,6 @@ mod terms;
 mod tests;
 
 use cmtp_codec::http::header_name;
-use cmtp_codec::journal::Masked;
 use cmtp_codec::{Field, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
@@ -186,7 +185,7 @@ impl TextSearch {
         if data.is_none() && link.flags().0 & body_flags != 0
             || link.layer().is_some_and(Layer::withholds_field)
         {
-            match link.layer().is_some_and(Masked::lacks_text) {
+            match link.layer().is_some_and(Layer::lacks_masked_text) {
                 true => SearchGap::Encrypted.note(gap),
                 false => SearchGap::Withheld.note(gap),
             }
