@@ -66,6 +66,12 @@ impl ApiKey {
         self.since.unwrap_or(self.created.saturating_add(1).saturating_mul(SECOND))
     }
 
+    /// [DOR-13] Returns the stored time at which the key's name was added, or else 0. An estimate would close
+    /// the links to some of its user's proofs.
+    pub(crate) fn links_since(&self) -> u64 {
+        self.since.unwrap_or(0)
+    }
+
     /// Returns whether both entries are for the same secret.
     pub fn has_secret_of(&self, other: &Self) -> bool {
         self.secret_hash() == other.secret_hash()

@@ -21,7 +21,7 @@ use cmtp_client::evidence::ExportFormat;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::{Frame, KeyList, PublicKey, StoredHeader};
-use cmtp_spec::{SECOND, limits};
+use cmtp_spec::limits;
 use cmtp_view::{Expectations, evaluate};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -85,14 +85,6 @@ pub(crate) struct Owner {
     pub(crate) credential: Option<ApiCredential>,
     /// The client's address, unless the request is for the console.
     pub(crate) address: Option<IpAddr>,
-}
-
-impl Owner {
-    /// Returns the time of the first message that a link of an earlier release opens. The keys of format 5 and
-    /// older have [`Self::since`] only rounded up to a second.
-    const fn first_message(&self) -> u64 {
-        self.since.saturating_sub(SECOND)
-    }
 }
 
 /// The value of `format` in the query of a link.

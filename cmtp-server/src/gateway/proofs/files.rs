@@ -46,7 +46,7 @@ impl ProofFiles {
                     .is_ok()
             };
             let seconds = id.get_timestamp().map(|it| it.to_unix().0);
-            let is_later = seconds >= Some(Micros(owner.first_message()).seconds());
+            let is_later = seconds >= Some(Micros(owner.since).seconds());
             is_for(&owner.user, owner.since)
                 || is_later && is_for(&owner.user, 0)
                 || is_for(DoorUser::ANONYMOUS, 0)

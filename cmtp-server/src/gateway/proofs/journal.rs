@@ -59,7 +59,7 @@ impl JournalProofs {
     async fn read(
         &self,
         name: &str,
-        owner @ Owner { user, since, credential, .. }: &Owner,
+        Owner { user, since, credential, .. }: &Owner,
         allows_partial: bool,
     ) -> Result<Proof, Problem> {
         let current = self.node.latest()?;
@@ -69,7 +69,7 @@ impl JournalProofs {
         let own = Holder { api: &self.api, user, since: *since, credential: credential.as_ref() };
         let by_name = Holder { since: 0, ..own };
         let anyone = Holder { user: DoorUser::ANONYMOUS, credential: None, ..by_name };
-        let mut holders = [(own, 0), (by_name, owner.first_message()), (anyone, 0)].into_iter();
+        let mut holders = [(own, 0), (by_name, *since), (anyone, 0)].into_iter();
         let found = holders.find_map(|(it, from)| Some((current.links.read(name, it)?, it, from)));
         let ((link, until), holder, from) = found.ok_or_else(not_yours)?;
         let fingerprints =

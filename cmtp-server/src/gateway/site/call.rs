@@ -66,7 +66,7 @@ impl Site {
             is_websocket,
         };
         let user = Arc::clone(&identity.user);
-        let since = identity.since();
+        let since = identity.links_since();
         let lapse = Lapse::new(self.authenticator.lapsed(identity), lapse_problem);
         let permit = self.wait_for_permit(party, &user, size, &lapse, visit).await?;
         let credential = presented.and_then(|it| it.credential);
