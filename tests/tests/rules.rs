@@ -67,7 +67,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
             let place = file.strip_prefix(&sources).expect("a file of the folder");
             let is_test = file.ends_with("tests.rs")
                 || place.components().any(|part| {
-                    ["vectors", "simulation", "simulation.rs"]
+                    ["tests", "vectors", "simulation", "simulation.rs"]
                         .iter()
                         .any(|it| part.as_os_str() == *it)
                 });
