@@ -105,12 +105,13 @@ fn cluster_format_1_opens() {
     let apply = ["cluster", "apply", "--yes"];
     needs_upgrade(&apply);
     assert!(level() < 5);
-    // [WHD-13]
+    // [WHD-13] A write without a route is masked too.
+    let writer = first.grant(&home.did, &["--write", "0xS:**"]);
     let is_masked = |mark: &str| {
-        let url = first.url("0xS:echo");
+        let url = first.url("0xSW:nowhere:login");
         let body = format!("{mark}&pwd=hunter2");
         until("the journal has the call", || {
-            home.cmtp(["call", url.as_str(), "--token", token.as_str(), "--data", body.as_str()]);
+            home.cmtp(["call", url.as_str(), "--token", writer.as_str(), "--data", body.as_str()]);
             is_masked_in(&first, mark)
         })
     };

@@ -119,23 +119,21 @@ fn every_proof_of_a_login_verifies_and_only_the_root_key_opens_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_small_request_stores_no_large_text() {
     // [WHD-6]
-    let forbid = r#"forbid (principal, action, resource in Fqmn::"0xS:shop:closed");"#;
-    let scene = Scene::with_policy(SHOP, &format!("{PERMIT_ALL}\n{forbid}"), &[]);
+    let scene = Scene::with_policy(SHOP, PERMIT_ALL, &[]);
     // With these digits, only the largest padding expands a body more than 16 times.
     let digits = String::from_iter((0..200_u32).map(|it| (it * it * 7919).to_string()));
     let digits = &digits[..1000];
     let cases = [
-        ("closed", "short-denied", 100, true),
-        ("closed", "long-denied", 3000, false),
-        ("pay", "long-passed", 3000, true),
-        ("pay", "huge-passed", 1_000_000, false),
+        ("nowhere", "short-rejected", 100, true),
+        ("nowhere", "long-rejected", 3000, false),
+        ("shop", "long-passed", 3000, true),
+        ("shop", "huge-passed", 1_000_000, false),
     ];
-    for (path, name, padding, _) in cases {
+    for (api, name, padding, _) in cases {
         let body = gzip(format!("pwd=hunter2&ref={name}&n={digits}&{}", " ".repeat(padding)));
-        let order =
-            request(&format!("0xSW:shop:{path}"), &[("content-encoding", "gzip")]).body(body);
+        let order = request(&format!("0xSW:{api}:pay"), &[("content-encoding", "gzip")]).body(body);
         let caller = Caller::allowed(&scene.node, &["--write", "0xS:**"]).connect().await;
-        assert_eq!(caller.call(order).await.unwrap().is_success(), path == "pay", "{name}");
+        assert_eq!(caller.call(order).await.unwrap().is_success(), api == "shop", "{name}");
     }
     for (_, name, _, has_text) in cases {
         assert_eq!(has_entry(scene.node.data(), name), has_text, "{name}");
