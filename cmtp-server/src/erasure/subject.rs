@@ -361,16 +361,16 @@ mod tests {
         for (rest, as_own_path, in_body) in [
             ("", "found", "found"),
             ("/orders", "found", "found"),
-            (".", "absent", "found"),
+            (".", "listed", "found"),
             ("ie", "absent", "absent"),
-            ("%20lee", "absent", "listed"),
-            ("%2Flee", "absent", "listed"),
-            ("'s", "absent", "listed"),
-            (",bob", "absent", "listed"),
-            (":bob", "absent", "listed"),
-            ("王", "absent", "listed"),
-            ("%E7%8E%8B", "absent", "listed"),
-            (".json", "absent", "listed"),
+            ("%20lee", "listed", "listed"),
+            ("%2Flee", "listed", "listed"),
+            ("'s", "listed", "listed"),
+            (",bob", "listed", "listed"),
+            (":bob", "listed", "listed"),
+            ("王", "listed", "listed"),
+            ("%E7%8E%8B", "listed", "listed"),
+            (".json", "listed", "listed"),
         ] {
             let path = format!("/v1/users/ann{rest}");
             let body = origin().with_body(Salt([0; 16]), format!("{{\"self\":\"{path}\"}}"));

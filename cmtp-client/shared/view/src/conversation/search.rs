@@ -145,7 +145,7 @@ impl TextSearch {
         if hit == Hit::Absent || self.pattern.extent != Extent::Path || !fields::is_path(field) {
             return hit;
         }
-        if self.pattern.ends_segment(value) { hit } else { Hit::InWord }
+        if self.pattern.ends_segment(value) { hit } else { hit.min(Hit::Unclear) }
     }
 
     /// Returns whether a field that names the user has the text.
