@@ -8,7 +8,7 @@ use cmtp_codec::journal::{Masked, MaskedPart};
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
 
-use crate::body_text::{BodyText, LayerFormat, PieceDecoder, without_coding};
+use crate::body_text::{BodyText, LayerFormat, PieceDecoder, unescaped, without_coding};
 use crate::conversation::{Payloads, Side};
 use crate::secret_fields::Scanner;
 
@@ -84,6 +84,23 @@ impl Masker {
         }
     }
 
+    /// Adds a value of the request as it was sent, and as a response may escape it.
+    fn add_value(&mut self, value: &[u8]) {
+        self.add_echo(value);
+        let Ok(text) = String::from_utf8(unescaped(value).into_owned()) else { return };
+        if text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it)) {
+            return;
+        }
+        let json = serde_json::Value::from(text.as_str()).to_string();
+        let json = &json[1..json.len() - 1];
+        let python = with_unicode_escapes(json, |it| !it.is_ascii());
+        let go = with_unicode_escapes(json, |it| "&<>".contains(it));
+        let html = maud::html! { (text) }.into_string();
+        for form in [text.as_str(), json, &python, &go, &html] {
+            self.add_echo(form.as_bytes());
+        }
+    }
+
     /// Returns the parts of the next layer that must be masked. Its body is read only if `has_body`.
     pub fn parts(&mut self, layer: &Layer, has_body: bool) -> Vec<MaskedPart> {
         let is_request = matches!(layer.step, Step::ORIGIN | Step::INPUT);
@@ -128,7 +145,7 @@ impl Masker {
                 is_decoded: false,
             });
         }
-        values.iter().filter(|_| is_request).for_each(|it| self.add_echo(it));
+        values.iter().filter(|_| is_request).for_each(|it| self.add_value(it));
         parts
     }
 
@@ -327,9 +344,19 @@ fn with_stars(bytes: &[u8], places: Vec<Range<usize>>, values: &mut Vec<Vec<u8>>
     text
 }
 
+fn with_unicode_escapes(json: &str, is_escaped: fn(char) -> bool) -> String {
+    let escape = |character: char| match is_escaped(character) {
+        true => {
+            character.encode_utf16(&mut [0; 2]).iter().map(|it| format!("\\u{it:04x}")).collect()
+        }
+        false => vec![character.to_string()],
+    };
+    json.chars().flat_map(escape).collect()
+}
+
 const SWITCHING: Status = Status(101);
 /// Each costs a pass over the response.
-const ECHOES_MAX: usize = 8;
+const ECHOES_MAX: usize = 24;
 const ECHO_LENGTHS: Range<usize> = 8..8192;
 /// The decoded bytes that each byte of a stream pays for. Text shrinks about tenfold.
 const WORK_PER_BYTE: usize = 64;
@@ -394,6 +421,24 @@ mod tests {
             [&header(at, text.len()).to_le_bytes()[..3], text.as_bytes()].concat()
         };
         texts.iter().enumerate().map(block).collect()
+    }
+
+    #[test]
+    fn an_escaped_repetition_is_masked() {
+        // [WHD-6]
+        for (request, repeated) in [
+            (r#"{"password":"pässwort1"}"#, r"p\u00e4sswort1"),
+            (r#"{"password":"p\u00e4sswort1"}"#, "pässwort1"),
+            (r#"{"password":"this&that"}"#, r"this\u0026that"),
+            ("password=this%26that", "this&amp;that"),
+            ("password=say%22this", r#"say\"this"#),
+        ] {
+            let mut masker = Masker::default();
+            masker.parts(&layer(Step::ORIGIN, request.as_bytes()), true);
+            let response = layer(Step::SERVE, format!("bad: {repeated}!").as_bytes());
+            let text = masker.parts(&response, true).pop().and_then(|it| it.text);
+            assert_eq!(text.unwrap(), format!("bad: {}!", "*".repeat(repeated.len())), "{request}");
+        }
     }
 
     #[test]
