@@ -31,7 +31,8 @@ fn members_are_upgraded_one_at_a_time() {
         scene.install(id, &binary("cmtpd"));
     }
     scene.cluster.command(&["cluster", "upgrade"]);
-    scene.cluster.command(&["member", "add", "ada", &Home::new().did]);
+    let root = scene.cluster.root();
+    scene.cluster.command(&["member", "add", "ada", &Home::new().did, "--root", &root]);
     scene.call_each_member();
 
     for id in scene.cluster.ids() {
