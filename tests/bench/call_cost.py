@@ -18,7 +18,7 @@ from pathlib import Path
 
 from cluster import free_address
 from door import Servers, fetch, run
-from gateways import SMALL_BODY, Gateway, start_node, start_service
+from gateways import LARGE_BYTES, SMALL_BODY, Gateway, start_node, start_service
 from nats_node import start_nats_node
 
 # The entry points of mimalloc, which Rust uses, and of the C library.
@@ -55,6 +55,14 @@ class Profile:
         return Profile(totals["Ir"], totals["sysCount"] - calls["clock_gettime"], allocations)
 
 
+def order_json(size: int) -> str:
+    """Returns an order of `size` bytes. It has no secret, but some of its names resemble those of secrets."""
+    item = {"id": 4711, "sku": "tea-042", "name": "Assam, second flush", "qty": 2, "price": 12.5, "tax_code": "A"}
+    order = {"customer": {"id": "c-1009", "email": "ada@example.com"}, "idempotency_key": "7f3a9c", "items": [item]}
+    count = (size - len(json.dumps(order))) // len(json.dumps(item) + ", ") + 1
+    return json.dumps({**order, "items": [item] * count}).ljust(size)
+
+
 def https_calls(servers: Servers, node: Gateway, key: str) -> list[Call]:
     def call(name: str, path: str, total: int, *options: str) -> Call:
         def load(share: float) -> int:
@@ -69,10 +77,14 @@ def https_calls(servers: Servers, node: Gateway, key: str) -> list[Call]:
         return Call(name, load)
 
     (servers.folder / "small").write_bytes(SMALL_BODY)
+    (servers.folder / "2kB.json").write_text(order_json(2000))
+    (servers.folder / "1MB.json").write_text(order_json(LARGE_BYTES))
     return [
         call("GET", "/v1/orders/7", 3000, "--clients=16"),
         call("POST", "/v1/orders/7", 3000, "--clients=16", f"--data={servers.folder}/small"),
         call("GET of 1 MB", "/large", 24),
+        call("POST of 2 kB of JSON each way", "/2kB.json", 3000, "--clients=16", f"--data={servers.folder}/2kB.json"),
+        call("GET of 1 MB of JSON", "/1MB.json", 24),
     ]
 
 
@@ -137,7 +149,8 @@ def measure(options: argparse.Namespace, folder: Path, path: str) -> None:
         if options.spans:
             wrapper = [*start_collector(servers), *wrapper]
         if path == "https":
-            node, key = start_node(servers, start_service(servers), options.settings, wrapper)
+            route = ', keep-secrets = ["/*"]' if options.keep_secrets else ""
+            node, key = start_node(servers, start_service(servers), options.settings, wrapper, route)
             calls = https_calls(servers, node, key)
         else:
             node = start_nats_node(servers, options.nats, options.service, options.settings, wrapper)
@@ -157,6 +170,7 @@ def main() -> None:
     parser.add_argument("--keep", type=Path, help="directory for the profiles, which callgrind_annotate reads")
     parser.add_argument("--settings", default="", help="further top-level keys for the node, in TOML")
     parser.add_argument("--spans", action="store_true", help="send each call's spans to a collector")
+    parser.add_argument("--keep-secrets", action="store_true", help="do not look for secrets in the HTTPS calls")
     options = parser.parse_args()
     # Unwinding stops the servers and removes their files.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))

@@ -60,7 +60,9 @@ class Case:
 def start_service(servers: Servers) -> str:
     address = free_address()
     (servers.folder / "large").write_bytes(os.urandom(LARGE_BYTES))
-    locations = f"location = /large {{ root {servers.folder}; }} location / {{ return 200 {'x' * BODY_BYTES}; }}"
+    # A POST to a file gets that file too.
+    files = f"location ~ ^/(large|.*json)$ {{ root {servers.folder}; error_page 405 =200 $uri; }}"
+    locations = f"{files} location / {{ return 200 {'x' * BODY_BYTES}; }}"
     servers.nginx("service", address, "1", f"server {{ listen {address}; {locations} }}")
     return address
 
