@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cmtp_base::text::spellings;
 use cmtp_codec::Link;
 use cmtp_codec::journal::{Record, read_shown};
-use cmtp_view::{Extent, MaskDepth, SearchBudget, SearchGap, TextSearch, mask_secrets};
+use cmtp_view::{Extent, MaskDepth, Masker, SearchBudget, SearchGap, TextSearch, mask_secrets};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
 ///
@@ -30,8 +30,10 @@ pub(crate) struct RecordSearch<'a> {
 #[derive(Debug)]
 struct OpenMessage {
     search: TextSearch,
+    masker: Masker,
     has_text: bool,
-    is_unreadable: bool,
+    /// A gap in the layers that the search gets.
+    gap: Option<SearchGap>,
     is_in_user: bool,
 }
 
@@ -143,16 +145,21 @@ impl<'a> RecordSearch<'a> {
         }
         let mut message = self.take(record.begin).unwrap_or_else(|| OpenMessage {
             search: self.start(),
+            masker: Masker::default(),
             has_text: false,
-            is_unreadable: false,
+            gap: None,
             is_in_user: false,
         });
-        let links = match decoded {
-            _ if self.finds_secrets => stored_links(index, record),
-            Some(links) => Some(without_secrets(links.to_vec())),
-            None => readable_links(index, record),
+        let mut links = match decoded {
+            Some(links) if !self.finds_secrets => Some(links.to_vec()),
+            _ => stored_links(index, record),
         };
-        message.is_unreadable |= links.is_none();
+        match &mut links {
+            None => message.gap = Some(SearchGap::Unreadable),
+            Some(_) if self.finds_secrets => {}
+            // [WHD-11] A search must not confirm a guess of a secret.
+            Some(links) => _ = message.masker.mask(links, MaskDepth::Decoded, &mut message.gap),
+        }
         let mut is_found = false;
         for link in links.iter().flatten() {
             is_found |= (self.is_in_fields)(&message.search, link) | message.search.push(link);
@@ -164,11 +171,12 @@ impl<'a> RecordSearch<'a> {
             self.unsearched += usize::from(!is_found && !message.has_text && end.gap.is_some());
             return Searched { is_found, gap: end.gap };
         }
-        if self.buffered + message.search.buffered() > BUFFERED_MAX {
+        if self.buffered + message.buffered() > BUFFERED_MAX {
+            message.masker.release();
             is_found |= message.search.release();
         }
         message.has_text |= is_found;
-        self.buffered += message.search.buffered();
+        self.buffered += message.buffered();
         self.open.insert(record.begin, message);
         Searched { is_found, gap: None }
     }
@@ -200,17 +208,21 @@ impl<'a> RecordSearch<'a> {
 
     fn take(&mut self, begin: u64) -> Option<OpenMessage> {
         let message = self.open.remove(&begin)?;
-        self.buffered -= message.search.buffered();
+        self.buffered -= message.buffered();
         Some(message)
     }
 }
 
 impl OpenMessage {
+    fn buffered(&self) -> usize {
+        self.search.buffered() + self.masker.buffered()
+    }
+
     fn end(&mut self) -> Searched {
         let is_found = self.search.end();
         let mut gap = self.search.gap().cloned();
-        if self.is_unreadable {
-            SearchGap::Unreadable.note(&mut gap);
+        if let Some(own) = self.gap.take() {
+            own.note(&mut gap);
         }
         Searched { is_found, gap: self.is_in_user.then_some(SearchGap::InUser).or(gap) }
     }
@@ -221,14 +233,11 @@ pub fn record_links(index: u64, record: &Record) -> Vec<Link> {
     stored_links(index, record).unwrap_or_default()
 }
 
-/// [WHD-11] Returns the layers for a search, which must not confirm a guess of a secret.
+/// [WHD-11] Returns the layers for a summary, which decodes no body.
 pub(super) fn readable_links(index: u64, record: &Record) -> Option<Vec<Link>> {
-    stored_links(index, record).map(without_secrets)
-}
-
-fn without_secrets(mut links: Vec<Link>) -> Vec<Link> {
+    let mut links = stored_links(index, record)?;
     mask_secrets(&mut links, MaskDepth::Plain);
-    links
+    Some(links)
 }
 
 fn stored_links(index: u64, record: &Record) -> Option<Vec<Link>> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::access::basic::basic_credentials;
 
-/// Returns the last word of a header's value, and the secret within that word. Each is too long to occur by chance.
+/// Returns the last word of a header's value, and the secret within that word.
 pub(crate) fn credential_texts(value: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
     let word = memchr::memrchr(b' ', value).map_or(value, |at| &value[at + 1..]);
     let inner = match basic_credentials(value) {
@@ -21,7 +21,5 @@ pub(crate) fn credential_texts(value: &[u8]) -> impl Iterator<Item = Cow<'_, [u8
             Cow::Borrowed(unquoted.unwrap_or(inner))
         }),
     };
-    [Cow::Borrowed(word)].into_iter().chain(inner).filter(|it| it.len() >= LENGTH_MIN)
+    [Cow::Borrowed(word)].into_iter().chain(inner)
 }
-
-const LENGTH_MIN: usize = 12;

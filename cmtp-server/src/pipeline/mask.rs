@@ -5,7 +5,7 @@ use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Masked, MaskedDigest, MaskedPart};
 use cmtp_codec::{Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
-use cmtp_view::{BodyText, Masker};
+use cmtp_view::Masker;
 
 use crate::access::credential_text::credential_texts;
 use crate::config::Withheld;
@@ -147,13 +147,11 @@ impl Masking {
 /// [WHD-6] Returns [`Placement::decoded_max`] for `layer`, so that a small request cannot fill the disk.
 pub(super) fn decoded_max(layer: &Layer, is_rejected: bool) -> usize {
     let small = SMALL_BODY_MAX as usize;
-    let max = match layer.step {
+    match layer.step {
         Step::ORIGIN if is_rejected => small,
         Step::ORIGIN => small.max(layer.data().map_or(0, Bytes::len).saturating_mul(TEXT_PER_BYTE)),
         _ => usize::MAX,
-    };
-    // A longer text may be cut, and a search would take it for the whole body.
-    max.min(BodyText::MAX - 1)
+    }
 }
 
 /// The bytes of text that each byte of a dispatched request pays for.

@@ -187,6 +187,26 @@ fn compression_bombs_take_bounded_memory_and_are_reported() {
 }
 
 #[test]
+fn a_search_confirms_no_secret_that_an_older_record_has_in_clear() {
+    // [WHD-11]
+    let home = Home::empty();
+    let mut maker = Maker::new(&home.file("data"), DATA);
+    let login = r#"{"user": "clerk", "access_token": "hunter2"}"#;
+    for (coding, body) in [("identity", login.into()), ("gzip", cmtp_tests::http::gzip(login))] {
+        let origin = maker.origin("0xSW:login");
+        let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+        let serve = serve.with_public(Field::new("content-encoding", coding).unwrap());
+        let layers = vec![maker.layer(Step::ADMIT), serve.with_body(Salt([2; 16]), body)];
+        maker.outcome(origin, layers, None);
+    }
+    maker.finish();
+    for (text, calls) in [("clerk", 2), ("hunter2", 0), ("hunt", 0)] {
+        let found = cmtp(&home, &format!("audit search data --json --text {text}"));
+        assert_eq!(found.out().lines().count(), calls, "{text}: {found:?}");
+    }
+}
+
+#[test]
 fn an_archive_that_is_shorter_than_its_checkpoint_fails_a_search() {
     let home = Home::empty();
     let plan = Plan { entries: 60, file_entries: 20, commit_entries: 5, is_archive: true };

@@ -9,7 +9,7 @@ use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
 
 use crate::body_text::{BodyText, LayerFormat, PieceDecoder, unescaped, without_coding};
-use crate::conversation::{Payloads, Side};
+use crate::conversation::{Payloads, SearchGap, Side};
 use crate::secret_fields::Scanner;
 
 /// A search for secrets in the layers of one message, in their order.
@@ -61,6 +61,8 @@ struct CodedStream {
     scanner: Scanner,
     /// The bytes of the pieces that have no secret.
     clean: u64,
+    /// The bytes that those pieces decode to.
+    decoded: usize,
     /// The bytes that the decoder may still process.
     allowance: usize,
 }
@@ -71,7 +73,7 @@ enum Found {
     Text(Vec<u8>),
     /// The text has no content coding.
     Decoded(Vec<u8>),
-    /// A piece of a compressed stream has no text of its own.
+    /// A piece of a compressed stream has no text of its own, and nor has a body that was not fully decoded.
     NoText,
 }
 
@@ -147,6 +149,52 @@ impl Masker {
         }
         values.iter().filter(|_| is_request).for_each(|it| self.add_value(it));
         parts
+    }
+
+    /// Like [`mask_secrets`], for the next layers. A body that gets no text is noted in `gap`.
+    pub fn mask(
+        &mut self,
+        links: &mut [Link],
+        depth: MaskDepth,
+        gap: &mut Option<SearchGap>,
+    ) -> bool {
+        let mut has_any = false;
+        for link in links {
+            let Link::Layer(layer) = link else { continue };
+            let has_body = match depth {
+                MaskDepth::Fields => false,
+                MaskDepth::Plain => !is_coded(layer),
+                MaskDepth::Decoded => true,
+            };
+            let parts = self.parts(layer, has_body);
+            if parts.iter().any(|it| it.place == 0 && it.text.is_none()) {
+                SearchGap::Encrypted.note(gap);
+            }
+            if !parts.is_empty() {
+                let frame = Masked { layer: 0, parts, boxed: Bytes::new() };
+                frame.withhold(layer);
+                Masked::show(&[frame], std::slice::from_mut(link), 0);
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
+    /// Returns about how many bytes it holds to decode the next pieces of compressed streams.
+    pub fn buffered(&self) -> usize {
+        let coded = [&self.request.coded, &self.response.coded];
+        coded.into_iter().flatten().map(Coded::buffered).sum()
+    }
+
+    /// Frees those bytes. Later pieces of such a stream then count as secrets.
+    pub fn release(&mut self) {
+        for side in [&mut self.request, &mut self.response] {
+            if let Some(coded) = &mut side.coded {
+                coded.head = Bytes::new();
+                coded.stream = None;
+                side.has_secret = true;
+            }
+        }
     }
 
     /// [WHD-12] Returns whether the texts in `parts` differ from the next layer only by `*`. That layer is whole.
@@ -250,6 +298,12 @@ impl Direction {
 }
 
 impl Coded {
+    /// A decoder's window has at most the bytes that it has produced.
+    fn buffered(&self) -> usize {
+        let decoded = self.stream.as_ref().and_then(|it| Some(it.lock().ok()?.decoded));
+        self.head.len() + decoded.unwrap_or(0).min(BodyText::MAX)
+    }
+
     /// Searches the body of the first layer. Returns `None` if nothing of it could be decoded.
     fn begin(
         &mut self,
@@ -259,6 +313,10 @@ impl Coded {
     ) -> Option<Found> {
         self.head = body.clone();
         let decoded = without_coding(body, &self.coding)?;
+        // [WHD-6] The rest may have a secret.
+        if decoded.len() >= BodyText::MAX {
+            return Some(Found::NoText);
+        }
         Some(match Scanner::whole(&decoded, echoes) {
             places if places.is_empty() => Found::Nothing,
             places => Found::Decoded(with_stars(&decoded, places, values)),
@@ -277,6 +335,7 @@ impl Coded {
                 decoder: Some(PieceDecoder::new(&self.coding, bytes)),
                 scanner: Scanner::default(),
                 clean: 0,
+                decoded: 0,
                 allowance: BodyText::MAX,
             }))
         });
@@ -296,6 +355,7 @@ impl Coded {
         }
         stream.decoder = Some(decoder);
         stream.clean = self.length;
+        stream.decoded += decoded.len();
         (!decoded.is_empty()).then_some(Found::Nothing)
     }
 }
@@ -303,24 +363,7 @@ impl Coded {
 /// [WHD-11] Masks the secrets that `links` have in clear, for a display or a search. Returns whether any part is
 /// masked.
 pub fn mask_secrets(links: &mut [Link], depth: MaskDepth) -> bool {
-    let mut masker = Masker::default();
-    let mut has_any = false;
-    for link in links {
-        let Link::Layer(layer) = link else { continue };
-        let has_body = match depth {
-            MaskDepth::Fields => false,
-            MaskDepth::Plain => !is_coded(layer),
-            MaskDepth::Decoded => true,
-        };
-        let parts = masker.parts(layer, has_body);
-        if !parts.is_empty() {
-            let frame = Masked { layer: 0, parts, boxed: Bytes::new() };
-            frame.withhold(layer);
-            Masked::show(&[frame], std::slice::from_mut(link), 0);
-            has_any = true;
-        }
-    }
-    has_any
+    Masker::default().mask(links, depth, &mut None)
 }
 
 /// [DOR-36] Returns whether a field of `layer`, or its body unless that is compressed, has a secret.
@@ -357,7 +400,8 @@ fn with_unicode_escapes(json: &str, is_escaped: fn(char) -> bool) -> String {
 const SWITCHING: Status = Status(101);
 /// Each costs a pass over the response.
 const ECHOES_MAX: usize = 24;
-const ECHO_LENGTHS: Range<usize> = 8..8192;
+/// A shorter text occurs by chance, and its stars in a known sentence would give it away.
+const ECHO_LENGTHS: Range<usize> = 6..8192;
 /// The decoded bytes that each byte of a stream pays for. Text shrinks about tenfold.
 const WORK_PER_BYTE: usize = 64;
 
@@ -431,6 +475,7 @@ mod tests {
             (r#"{"password":"p\u00e4sswort1"}"#, "pässwort1"),
             (r#"{"password":"this&that"}"#, r"this\u0026that"),
             ("password=this%26that", "this&amp;that"),
+            ("password=s3cr3t", "s3cr3t"),
             ("password=say%22this", r#"say\"this"#),
         ] {
             let mut masker = Masker::default();

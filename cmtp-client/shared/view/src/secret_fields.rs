@@ -1,4 +1,4 @@
-//! [WHD-6] Finds passwords and tokens under their usual names, in JSON, a form or a query.
+//! [WHD-6] Finds passwords and tokens under their usual names, in JSON, a form or a query, and JWTs anywhere.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use aho_corasick::packed::Searcher;
 use bytes::Bytes;
-use memchr::memmem;
+use memchr::memmem::{self, Finder};
 
 use crate::body_text::HEADERS_END;
 
@@ -28,12 +28,43 @@ pub(crate) struct Scanner {
 enum Value {
     /// The content of a JSON string.
     Quoted { is_escaped: bool },
+    /// The content of a JSON string within another. `backslashes` counts those that were just read.
+    Nested { backslashes: usize },
     /// A field of `multipart/form-data`.
     Line,
     /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
     Parameter,
     /// Any other. It ends at a character that could separate it from the next field.
     Word,
+}
+
+/// A name that may have a secret, the syntax of its value, and the bytes from that value on.
+struct Named<'a> {
+    name: Name,
+    value: Value,
+    rest: &'a [u8],
+}
+
+/// A name that ends with one of [`NAMES`].
+#[derive(Clone, Copy)]
+struct Name {
+    rule: Rule,
+    has_prefix: bool,
+}
+
+/// The condition on which a name has a secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rule {
+    /// Always. As the end of a longer name, such as `admin_password`, unless its value is a flag.
+    Ending,
+    /// If its value is long and has no spaces.
+    Random,
+    /// In OAuth's redirect and in its request for a token (RFC 6749 section 4.1).
+    Code,
+    /// In a query, where some APIs take their key, if its value is long.
+    Key,
+    /// In a form or a query.
+    Form,
 }
 
 impl Scanner {
@@ -55,7 +86,7 @@ impl Scanner {
         found
     }
 
-    /// Like [`Self::whole`], for the next piece. Only if it `may_be_cut`, the start of a JWT counts as one.
+    /// Like [`Self::whole`], for the next piece. If it `may_be_cut`, a value that is too short to tell counts as a secret.
     pub(crate) fn push(
         &mut self,
         piece: &[u8],
@@ -90,7 +121,7 @@ impl Scanner {
         if let Some(mut value) = self.open {
             read = start + value.length(&bytes[start..]);
             self.open = (read == bytes.len()).then_some(value);
-            note(start..read);
+            note(value.content(bytes, start..read));
         }
         while let Some(at) = next_separator(bytes, read) {
             read = at + 1;
@@ -98,21 +129,41 @@ impl Scanner {
                 b':' => in_json(bytes, at),
                 _ => in_form(bytes, at, parameter).or_else(|| in_part(bytes, at)),
             };
-            let named = named.filter(|&(name, value, rest)| match name {
-                TOKEN => rest.starts_with(b"eyJ"),
+            let Some(Named { name, mut value, rest }) = named else { continue };
+            let begun = value.start(rest);
+            let is_undecided = may_be_cut && begun.len() == rest.len();
+            let is_long = begun.len() == RANDOM_MIN;
+            let is_random = is_long && begun.iter().all(u8::is_ascii_graphic);
+            let is_secret = match name.rule {
+                Rule::Ending => !name.has_prefix || is_undecided || !is_flag(begun),
+                Rule::Random => is_undecided || is_random,
                 // An address or an order has a code and a state too.
-                CODE => *is_grant || bytes[at] == b'=' && value.is_long(rest) && *has_state,
-                KEY => self.is_field && bytes[at] == b'=' && value.is_long(rest),
-                _ => true,
-            });
-            let Some((name, mut value, rest)) = named else { continue };
+                Rule::Code => *is_grant || bytes[at] == b'=' && is_long && *has_state,
+                Rule::Key => self.is_field && bytes[at] == b'=' && is_long,
+                Rule::Form => bytes[at] == b'=',
+            };
+            if !is_secret {
+                continue;
+            }
             let from = bytes.len() - rest.len();
             read = from + value.length(rest);
             let is_open = read == bytes.len();
-            // A cursor for pagination is often JSON in base64 too, but has no dots.
-            let is_jwt = || memchr::memchr_iter(b'.', &bytes[from..read]).count() >= 2;
-            if name != TOKEN || is_open && may_be_cut || is_jwt() {
+            // A cursor for pagination is often JSON in base64, like a JWT, but has no dots.
+            let is_cursor = name.rule == Rule::Random
+                && begun.starts_with(b"eyJ")
+                && !bytes[from..read].contains(&b'.');
+            if !is_cursor || is_open && may_be_cut {
                 self.open = is_open.then_some(value);
+                note(value.content(bytes, from..read));
+            }
+        }
+        // A JWT's header stays, because an earlier piece may have had it.
+        let mut read = 0;
+        while let Some(at) = CLAIMS_SEARCH.find(&bytes[read..]) {
+            let from = read + at + 1;
+            read = from + Value::Word.length(&bytes[from..]);
+            if read - from >= RANDOM_MIN {
+                self.open = self.open.or((read == bytes.len()).then_some(Value::Word));
                 note(from..read);
             }
         }
@@ -128,9 +179,16 @@ impl Scanner {
 }
 
 impl Value {
-    /// Returns whether the value at the start of `bytes` is long enough to be a random secret.
-    fn is_long(mut self, bytes: &[u8]) -> bool {
-        bytes.get(..RANDOM_MIN).is_some_and(|it| self.length(it) == RANDOM_MIN)
+    /// Returns the first bytes of the value that `bytes` begin with, at most [`RANDOM_MIN`].
+    fn start(mut self, bytes: &[u8]) -> &[u8] {
+        &bytes[..self.length(&bytes[..bytes.len().min(RANDOM_MIN)])]
+    }
+
+    /// Returns the `place` of a value without the backslash that may escape its closing quote.
+    fn content(self, bytes: &[u8], place: Range<usize>) -> Range<usize> {
+        let has_escape =
+            matches!(self, Self::Nested { .. }) && bytes[place.clone()].ends_with(b"\\");
+        place.start..place.end - usize::from(has_escape)
     }
 
     /// Returns how many of `bytes` belong to the value.
@@ -139,6 +197,12 @@ impl Value {
             Self::Quoted { is_escaped } => {
                 let is_end = *byte == b'"' && !*is_escaped || *byte == b'\n';
                 *is_escaped = *byte == b'\\' && !*is_escaped;
+                is_end
+            }
+            Self::Nested { backslashes } => {
+                // A quote within the value is escaped twice, as `\\\"`.
+                let is_end = *byte == b'"' && *backslashes % 4 != 3 || *byte == b'\n';
+                *backslashes = if *byte == b'\\' { *backslashes + 1 } else { 0 };
                 is_end
             }
             Self::Line => matches!(byte, b'\r' | b'\n'),
@@ -185,8 +249,11 @@ fn spellings(stem: [u8; 3]) -> impl Iterator<Item = [u8; 3]> {
     })
 }
 
-/// A name, the syntax of its value, and the bytes from that value on.
-type Named<'a> = (&'static str, Value, &'a [u8]);
+fn is_flag(value: &[u8]) -> bool {
+    // The value of a quoted string ends with the escape of its quote.
+    let value = value.strip_suffix(b"\\").unwrap_or(value);
+    FLAGS.iter().any(|it| value.eq_ignore_ascii_case(it.as_bytes()))
+}
 
 /// Reads `"name": "`, also within a JSON string, or `"name":` before a number.
 fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
@@ -194,11 +261,12 @@ fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
     let nested = key.strip_suffix(b"\\");
     let name = name_at_end(nested.unwrap_or(key), |before| before.ends_with(b"\""))?;
     let rest = bytes[colon + 1..].trim_ascii_start();
-    Some(match nested {
-        Some(_) => (name, Value::Word, rest.strip_prefix(b"\\\"")?),
-        None if rest.first().is_some_and(u8::is_ascii_digit) => (name, Value::Word, rest),
-        None => (name, Value::Quoted { is_escaped: false }, rest.strip_prefix(b"\"")?),
-    })
+    let (value, rest) = match nested {
+        _ if rest.first().is_some_and(u8::is_ascii_digit) => (Value::Word, rest),
+        Some(_) => (Value::Nested { backslashes: 0 }, rest.strip_prefix(b"\\\"")?),
+        None => (Value::Quoted { is_escaped: false }, rest.strip_prefix(b"\"")?),
+    };
+    Some(Named { name, value, rest })
 }
 
 /// Reads `name=` or `user[name]=`.
@@ -208,30 +276,43 @@ fn in_form(bytes: &[u8], equals: usize, value: Value) -> Option<Named<'_>> {
     let is_start = |before: &[u8]| {
         before.last().is_none_or(|it| b"&?#[".contains(it)) || before.ends_with(b"%5B")
     };
-    Some((name_at_end(inner.unwrap_or(key), is_start)?, value, &bytes[equals + 1..]))
+    let name = name_at_end(inner.unwrap_or(key), is_start)?;
+    Some(Named { name, value, rest: &bytes[equals + 1..] })
 }
 
 /// Reads the head of a field of `multipart/form-data` that has no further header.
 fn in_part(bytes: &[u8], equals: usize) -> Option<Named<'_>> {
     let key =
         bytes[equals + 1..].strip_prefix(b"\"").filter(|_| bytes[..equals].ends_with(b"; name"))?;
-    NAMES.iter().find_map(|name| {
-        let rest = key.strip_prefix(name.as_bytes())?.strip_prefix(b"\"")?;
-        Some((*name, Value::Line, rest.strip_prefix(HEADERS_END)?))
-    })
+    let (key, rest) = key.split_at(key.iter().take(NAME_MAX).position(|it| *it == b'"')?);
+    let is_start = |before: &[u8]| before.last().is_none_or(|it| *it == b'[');
+    let name = name_at_end(key.strip_suffix(b"]").unwrap_or(key), is_start)?;
+    Some(Named { name, value: Value::Line, rest: rest[1..].strip_prefix(HEADERS_END)? })
 }
 
-/// Returns the name that `key` ends with, in any case and with any separator, if `is_start` accepts the bytes
-/// before it.
+/// Returns the name that `key` ends with, in any case, with any separator and with a digit after it, if `is_start`
+/// accepts the bytes before it.
 #[inline]
-fn name_at_end(key: &[u8], is_start: impl Fn(&[u8]) -> bool) -> Option<&'static str> {
+fn name_at_end(key: &[u8], is_start: impl Fn(&[u8]) -> bool) -> Option<Name> {
+    let key = match key {
+        [start @ .., b'0'..=b'9'] => start,
+        _ => key,
+    };
     // Most keys must cost no more than this.
     let end = key.last_chunk::<2>()?.map(|it| it | 0x20);
-    if !matches!(&end, b"de" | b"en" | b"er" | b"et" | b"ey" | b"on" | b"rd" | b"wd") {
+    if !ENDINGS.contains(&&end) {
         return None;
     }
-    let mut names = NAMES.iter().copied().filter(|name| name.as_bytes().last_chunk() == Some(&end));
-    names.find(|name| strip_name(key, name).is_some_and(&is_start))
+    let mut names = NAMES.iter().filter(|(name, _)| name.as_bytes().last_chunk() == Some(&end));
+    names.find_map(|&(name, rule)| {
+        let before = strip_name(key, name)?;
+        let has_prefix = !is_start(before);
+        let is_in_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_-.".contains(it);
+        let prefix = || before.iter().rev().take(NAME_MAX).take_while(is_in_name).count();
+        let counts =
+            !has_prefix || rule == Rule::Ending && is_start(&before[..before.len() - prefix()]);
+        counts.then_some(Name { rule, has_prefix })
+    })
 }
 
 fn strip_name<'a>(mut key: &'a [u8], name: &str) -> Option<&'a [u8]> {
@@ -247,29 +328,39 @@ fn strip_name<'a>(mut key: &'a [u8], name: &str) -> Option<&'a [u8]> {
     Some(key)
 }
 
-const NAMES: [&str; 21] = [
-    "access_token",
-    "api_key",
-    "client_assertion",
-    "client_secret",
-    "client_token",
-    CODE,
-    "code_verifier",
-    "confirm_password",
-    "current_password",
-    "device_code",
-    "id_token",
-    KEY,
-    "new_password",
-    "old_password",
-    "passwd",
-    "password",
-    "password_confirmation",
-    "private_key",
-    "pwd",
-    "refresh_token",
-    TOKEN,
+const NAMES: [(&str, Rule); 28] = [
+    ("access_token", Rule::Ending),
+    ("api_key", Rule::Ending),
+    ("api_secret", Rule::Ending),
+    ("api_token", Rule::Ending),
+    ("auth_token", Rule::Ending),
+    ("client_assertion", Rule::Ending),
+    ("client_secret", Rule::Ending),
+    ("client_token", Rule::Ending),
+    ("code", Rule::Code),
+    ("code_verifier", Rule::Ending),
+    ("device_code", Rule::Ending),
+    ("id_token", Rule::Ending),
+    ("key", Rule::Key),
+    ("pass", Rule::Form),
+    ("passphrase", Rule::Ending),
+    ("passwd", Rule::Ending),
+    ("password", Rule::Ending),
+    ("password_confirm", Rule::Ending),
+    ("password_confirmation", Rule::Ending),
+    ("private_key", Rule::Ending),
+    ("pwd", Rule::Ending),
+    ("refresh_token", Rule::Ending),
+    ("secret", Rule::Random),
+    ("secret_access_key", Rule::Ending),
+    ("secret_id", Rule::Random),
+    ("secret_key", Rule::Ending),
+    ("session_token", Rule::Ending),
+    ("token", Rule::Random),
 ];
+/// Each name ends with one of these.
+const ENDINGS: [&[u8; 2]; 12] =
+    [b"de", b"en", b"er", b"et", b"ey", b"id", b"on", b"rd", b"rm", b"se", b"ss", b"wd"];
 /// Each name has one of these. The vectorized search takes at most 64 spellings, and each stem has 8.
 const STEMS: [[u8; 3]; 6] = [*b"ass", *b"cod", *b"ecr", *b"key", *b"pwd", *b"tok"];
 /// In `multipart/form-data`, the name follows its `=`.
@@ -279,24 +370,26 @@ static STEM_SEARCH: LazyLock<Option<Searcher>> =
     LazyLock::new(|| Searcher::new(STEMS.into_iter().flat_map(spellings).chain([PART_STEM])));
 /// Bytes. In a shorter text, it costs less to check each separator.
 const VECTORIZED_MIN: usize = 64;
-/// The name that counts only for a JWT.
-const TOKEN: &str = "token";
-/// The name that counts only in OAuth's redirect and in its request for a token (RFC 6749 section 4.1).
-const CODE: &str = "code";
-/// The words of that request.
+/// The claims of a JWT follow a dot, and begin with `{"` in base64.
+static CLAIMS_SEARCH: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b".eyJ"));
+/// The values of a name such as `has_password`.
+const FLAGS: [&str; 8] = ["0", "1", "false", "true", "no", "yes", "off", "on"];
+/// The words of OAuth's request for a token.
 const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
-/// The name that counts only in a query, where some APIs take their key.
-const KEY: &str = "key";
 /// Bytes. A shorter value under a common name is more likely a postal code or a word.
 const RANDOM_MIN: usize = 16;
 /// The characters of a token, or of an encoded password, besides letters and digits.
 const IN_WORD: &[u8] = b"-._~+/=%*!@$'()";
+/// Bytes of a name's prefix.
+const NAME_MAX: usize = 64;
 /// Bytes, enough for the longest name with its punctuation and some white space.
 const TAIL_MIN: usize = 128;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
 
     fn with_mask(pieces: &[&[u8]]) -> String {
         let mut scanner = Scanner::default();
@@ -336,6 +429,12 @@ mod tests {
             ("/a?access_token=x=y", "/a?access_token=***"),
             ("user[password]=a&user%5Bpassword%5D=b", "user[password]=*&user%5Bpassword%5D=*"),
             ("a; name=\"pwd\"\r\n\r\na b\r\n--B", "a; name=\"pwd\"\r\n\r\n***\r\n--B"),
+            ("a; name=\"u[pwd]\"\r\n\r\na\r\n--B", "a; name=\"u[pwd]\"\r\n\r\n*\r\n--B"),
+            (r#"{"a":"{\"pwd\":\"b, c\",\"n\":1}"}"#, r#"{"a":"{\"pwd\":\"****\",\"n\":1}"}"#),
+            ("password1=a&new_password2=b&pass=c", "password1=*&new_password2=*&pass=*"),
+            (r#"{"adminPassword":"admin","n":1}"#, r#"{"adminPassword":"*****","n":1}"#),
+            ("j_password=a&user.oldpwd=b", "j_password=*&user.oldpwd=*"),
+            (r#"{"token":"9944b09199c62bcf9418"}"#, r#"{"token":"********************"}"#),
             (&long, &long.replace('a', "*")),
         ] {
             for padding in paddings() {
@@ -353,21 +452,44 @@ mod tests {
     #[test]
     fn every_name_is_found_in_any_case() {
         // [WHD-6]
-        let names = NAMES.iter().filter(|it| **it != KEY);
-        for (name, padding) in names.flat_map(|name| paddings().map(|it| (name, it))) {
+        let names = NAMES.iter().filter(|it| it.1 != Rule::Key);
+        for (name, padding) in names.flat_map(|(name, _)| paddings().map(|it| (name, it))) {
             let mixed = name.replace('s', "S").replace('k', "K").replace('_', "");
             for name in [name.to_lowercase(), name.to_uppercase(), mixed] {
-                let text =
-                    format!("grant_type=authorization_code&monkey=1&{name}=eyJa.b.c{padding}");
-                assert_eq!(with_mask(&[text.as_bytes()]), text.replace("eyJa.b.c", "********"));
+                let text = format!("grant_type=authorization_code&monkey=1&{name}={LONG}{padding}");
+                assert_eq!(
+                    with_mask(&[text.as_bytes()]),
+                    text.replace(LONG, &"*".repeat(LONG.len()))
+                );
             }
         }
     }
 
     #[test]
+    fn a_jwt_is_masked_under_any_name_and_at_every_cut() {
+        // [WHD-6]
+        let secret = format!("eyJzdWIiOiJhZGEifQ.{LONG}");
+        for text in [r#"{"access":"JWT","n":1}"#, "<a href=\"/in/JWT\">", "Bearer JWT\n", "JWT"] {
+            let text = text.replace("JWT", &format!("eyJhbGciOiJIUzI1NiJ9.{secret}"));
+            let stars = "*".repeat(secret.len());
+            assert_eq!(with_mask(&[text.as_bytes()]), text.replace(&secret, &stars));
+            for cut in 0..text.len() {
+                let (start, end) = text.as_bytes().split_at(cut);
+                assert!(with_mask(&[start, end]).contains(&stars[RANDOM_MIN..]), "{text} {cut}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_quoted_value_ends_at_its_own_quote() {
+        // [WHD-6]
+        let text = r#"{"a":"{\"pwd\":\"b\\\"c\\\\\",\"n\":1}"}"#;
+        assert_eq!(with_mask(&[text.as_bytes()]), r#"{"a":"{\"pwd\":\"**********\",\"n\":1}"}"#);
+    }
+
+    #[test]
     fn a_code_is_masked_only_in_oauth() {
         // [WHD-6]
-        const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
         for (text, is_masked) in [
             ("code=VALUE&grant_type=authorization_code", true),
             (r#"{"grant_type":"authorization_code","code":"VALUE"}"#, true),
@@ -421,7 +543,9 @@ mod tests {
         for text in [
             r#"{"password":"","has_password":"yes","pwd":null,"type":"password"}"#,
             r#"{"password":{"type":"string"},"secret_santa":"ada","token":"eyJwYWdlIjoyfQ"}"#,
-            "grant_type=password&password=&oldpwd=a&page_token=eyJa.b.c&token=eyJwYWdlIjoyfQ",
+            "grant_type=password&password=&reset_password=1&token=eyJwYWdlIjoyLCJzaXplIjoyMH0",
+            "page_token=SplxlOBeZQQYbYS6WxSbIA&csrf_token=SplxlOBeZQQYbYS6WxSbIA&compass=north",
+            r#"{"token":" the","secret":"a party for Ada on Friday","pass":"3","n":"a.eyJb"}"#,
             "Your password: see the letter. <input name=\"password\"> let password=1",
         ] {
             assert_eq!(with_mask(&[text.as_bytes()]), text);

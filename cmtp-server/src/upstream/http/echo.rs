@@ -41,7 +41,7 @@ impl SentSecrets {
             None => is_secret(name.as_str(), &[]),
         });
         let texts = secret.flat_map(|(_, value)| credential_texts(value.as_bytes()));
-        Self(texts.map(Cow::into_owned).collect())
+        Self(texts.filter(|it| it.len() >= LENGTH_MIN).map(Cow::into_owned).collect())
     }
 
     /// Makes a request ask for an uncompressed response, because [`Self::guard`] does not decompress a stream.
@@ -139,6 +139,8 @@ impl StreamSearch {
 const HELD_MIN: usize = 6;
 const ESCAPED_IN_URL: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// Bytes. A shorter text occurs by chance, and would fail an honest response.
+const LENGTH_MIN: usize = 12;
 
 #[cfg(test)]
 mod tests {

@@ -116,6 +116,32 @@ fn every_proof_of_a_login_verifies_and_only_the_root_key_opens_it() {
     assert_eq!(masked_calls(home, node), 1);
 }
 
+#[test]
+fn the_logins_of_common_frameworks_leave_no_secret() {
+    // [WHD-6]
+    let public = Public::new("");
+    let Scene { home, node, .. } = &public.scene;
+    let logins = [
+        ("password1=hunter2&password2=hunter2", "{}"),
+        ("j_username=ada&j_password=hunter2", "no user with hunter2"),
+        (r#"{"role_id": "a", "secret_id": "hunter2-0123456789"}"#, "{}"),
+        ("user=ada", r#"{"token": "hunter2-0123456789"}"#),
+        ("user=ada", r#"{"access": "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhZGEifQ.hunter2"}"#),
+        ("user=ada", r#"{"text": "{\"password\": \"a, hunter2\"}"}"#),
+    ];
+    for (sent, received) in logins {
+        public.scene.exchange(&public.door, public.call("POST /login").body(sent), |it| {
+            it.respond(200, &[CLOSE], received.as_bytes())
+        });
+    }
+    let short = public.call("GET /whoami").header("x-vault-token", "hunter2");
+    public.scene.exchange(&public.door, short, |it| it.respond(403, &[CLOSE], b"bad hunter2"));
+    // The node decodes no more than 16 MiB.
+    let late = [gzip(vec![b' '; 1 << 20]).repeat(16), gzip(ORDER)].concat();
+    public.link(&public.call("POST /late").header("content-encoding", "gzip").body(late));
+    assert_eq!(masked_calls(home, node), logins.len() + 2);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_small_request_stores_no_large_text() {
     // [WHD-6]
