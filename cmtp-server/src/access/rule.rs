@@ -87,9 +87,8 @@ impl Access<'_> {
         if reading != *target {
             refusal.detail += ", and a server may read the path in that way";
         }
-        if decision.is_forbidden() && user.attribute(binding::GROUPS_MISSING).is_some() {
-            refusal.detail +=
-                "; the token does not list its groups, so a `forbid` for any of them applies";
+        if user.attribute(binding::GROUPS_MISSING).is_some() {
+            refusal.detail += "; the token does not list its groups, so each policy that excludes one of them applies";
         }
         Err(Refusal { detail: format!("user {}: {}", user.id(), refusal.detail), ..refusal })
     }

@@ -40,7 +40,7 @@ struct EvaluatorInner {
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
-    group_forbids: Vec<GroupForbid>,
+    group_policies: Vec<GroupPolicy>,
     authorizer: Authorizer,
     persona: EntityTypeName,
     group: EntityTypeName,
@@ -48,12 +48,13 @@ struct EvaluatorInner {
     actions: BTreeMap<&'static str, EntityUid>,
 }
 
-/// A `forbid` that names groups.
+/// A policy that names groups.
 #[derive(Debug)]
-struct GroupForbid {
+struct GroupPolicy {
     /// A set with only this policy.
     alone: PolicySet,
     id: String,
+    is_forbid: bool,
     groups: BTreeSet<String>,
 }
 
@@ -83,7 +84,7 @@ impl Evaluator {
             doors: builder.doors,
             misspelled: builder.misspelled,
             forbids: builder.forbids,
-            group_forbids: builder.group_forbids,
+            group_policies: builder.group_policies,
             authorizer: Authorizer::new(),
             persona: name("Persona")?,
             group: name("Group")?,
@@ -98,14 +99,26 @@ impl Evaluator {
         let Some(response) = self.inner.authorize(input, &self.inner.policies) else {
             return Decision { is_allowed: false, policies: Vec::new() };
         };
-        let decision = self.inner.decision(&response);
+        let mut decision = self.inner.decision(&response);
         if decision.is_forbidden() {
             return decision;
         }
-        let forbids = self.inner.group_forbids.iter().filter(|it| self.inner.may_apply(it, input));
-        let mut policies = Vec::from_iter(forbids.map(|it| it.id.clone()));
-        policies.sort();
-        if policies.is_empty() { decision } else { Decision { is_allowed: false, policies } }
+        let mut forbids = Vec::new();
+        for policy in &self.inner.group_policies {
+            if policy.is_forbid {
+                forbids.extend(self.inner.may_deny(policy, input).then(|| policy.id.clone()));
+            } else if let Ok(index) = decision.policies.binary_search(&policy.id)
+                && self.inner.may_deny(policy, input)
+            {
+                decision.policies.remove(index);
+            }
+        }
+        if !forbids.is_empty() {
+            forbids.sort();
+            return Decision { is_allowed: false, policies: forbids };
+        }
+        decision.is_allowed &= !decision.policies.is_empty();
+        decision
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = &str> {
@@ -165,10 +178,11 @@ impl EvaluatorInner {
         Some(self.authorizer.is_authorized(&request, policies, &entities))
     }
 
-    /// [POL-21] Returns whether `forbid` is satisfied if the subject also has some of its uncertain groups.
-    fn may_apply(&self, forbid: &GroupForbid, input: &Input<'_>) -> bool {
+    /// [POL-21] Returns whether some of the subject's uncertain groups would satisfy a `forbid`, or keep a
+    /// `permit` from being satisfied.
+    fn may_deny(&self, policy: &GroupPolicy, input: &Input<'_>) -> bool {
         let uncertain =
-            Vec::from_iter(forbid.groups.iter().filter(|it| input.subject.is_uncertain(it)));
+            Vec::from_iter(policy.groups.iter().filter(|it| input.subject.is_uncertain(it)));
         if uncertain.len() > UNCERTAIN_MAX {
             return true;
         }
@@ -178,8 +192,8 @@ impl EvaluatorInner {
             let selected =
                 uncertain.iter().enumerate().filter(|(bit, _)| selection & (1 << bit) != 0);
             subject.groups.extend(selected.map(|(_, group)| (*group).clone()));
-            let response = self.authorize(&Input { subject: &subject, ..*input }, &forbid.alone);
-            response.is_none_or(|it| self.decision(&it).is_forbidden())
+            let response = self.authorize(&Input { subject: &subject, ..*input }, &policy.alone);
+            response.is_none_or(|it| self.decision(&it).policies.is_empty() != policy.is_forbid)
         })
     }
 
@@ -230,7 +244,7 @@ struct SetBuilder {
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
-    group_forbids: Vec<GroupForbid>,
+    group_policies: Vec<GroupPolicy>,
 }
 
 impl SetBuilder {
@@ -274,7 +288,7 @@ impl SetBuilder {
         for (position, policy) in policies {
             self.check_spelling(file, policy, text, position)?;
             self.action_warnings.extend(action_warnings(policy));
-            self.group_forbids.extend(group_forbid(policy)?);
+            self.group_policies.extend(group_policy(policy)?);
             self.permitted.extend(permitted_did(policy));
         }
         Ok(())
@@ -358,10 +372,7 @@ impl SetBuilder {
     }
 }
 
-fn group_forbid(policy: &Policy) -> Result<Option<GroupForbid>, PolicyError> {
-    if policy.effect() != Effect::Forbid {
-        return Ok(None);
-    }
+fn group_policy(policy: &Policy) -> Result<Option<GroupPolicy>, PolicyError> {
     let literals = policy.entity_literals();
     let groups = literals.iter().filter(|uid| uid.type_name().basename() == "Group");
     let groups = BTreeSet::from_iter(groups.map(|uid| uid.id().unescaped().to_owned()));
@@ -369,7 +380,8 @@ fn group_forbid(policy: &Policy) -> Result<Option<GroupForbid>, PolicyError> {
         return Ok(None);
     }
     let alone = PolicySet::from_policies([policy.clone()]).map_err(library)?;
-    Ok(Some(GroupForbid { alone, id: AsRef::<str>::as_ref(policy.id()).to_owned(), groups }))
+    let id = AsRef::<str>::as_ref(policy.id()).to_owned();
+    Ok(Some(GroupPolicy { alone, id, is_forbid: policy.effect() == Effect::Forbid, groups }))
 }
 
 /// [DOR-2] `@door` MUST name an API, and be on a `permit` for one DID.

@@ -47,17 +47,34 @@ fn a_login_token_is_no_password() {
 }
 
 #[test]
-fn a_token_without_its_groups_escapes_no_forbid() {
+fn a_token_without_its_groups_escapes_no_exclusion() {
     // [ISS-29] [POL-21]
-    let policy = r#"permit (principal == Persona::"corp/ada", action, resource);
-        forbid (principal in Group::"corp/contractors", action, resource in Fqmn::"0xS:shop:pay");"#;
+    let policy = r#"permit (principal == Persona::"corp/ada", action, resource)
+        when { resource in [Fqmn::"0xS:shop:orders", Fqmn::"0xS:shop:pay"] };
+        forbid (principal in Group::"corp/contractors", action, resource in Fqmn::"0xS:shop:pay");
+        permit (principal, action, resource)
+        when { resource in [Fqmn::"0xS:shop:unless", Fqmn::"0xS:shop:orders"] }
+        unless { principal in Group::"corp/contractors" };
+        permit (principal, action, resource in Fqmn::"0xS:shop:not")
+        when { !(principal in Group::"corp/contractors") };
+        permit (principal, action, resource in Fqmn::"0xS:shop:both")
+        unless { principal in Group::"corp/a" && principal in Group::"corp/b" };
+        permit (principal, action, resource in Fqmn::"0xS:shop:other")
+        unless { principal in Group::"school/students" };"#;
     let shared = Shared::new(policy, &[]);
     let mut all = claims("ada", &[]);
-    shared.passes(&with(&sign(1, &all), "GET /pay"));
+    let excluding = ["GET /pay", "GET /unless", "GET /not", "GET /both"];
+    for line in excluding {
+        shared.passes(&with(&sign(1, &all), line));
+    }
     all.as_object_mut().unwrap().remove("realm_access");
     shared.passes(&with(&sign(1, &all), "GET /orders"));
+    shared.passes(&with(&sign(1, &all), "GET /other"));
+    for line in excluding {
+        let detail = shared.rejects(&with(&sign(1, &all), line), 403);
+        assert!(detail.contains("does not list its groups"), "{line}: {detail}");
+    }
     let pay = with(&sign(1, &all), "GET /pay");
-    assert!(shared.rejects(&pay, 403).contains("does not list its groups"));
     configure(&shared, "require-groups = false", &pay, 200);
     shared.scene.audit();
 }
