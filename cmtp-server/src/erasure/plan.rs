@@ -215,8 +215,8 @@ impl<'a> Plan<'a> {
         exchange: &RecordedExchange<'_>,
         mention: &Mention,
     ) -> bool {
-        if let Mention::Unknown(gap) = mention {
-            self.add_unsearched(entry, exchange, &gap.to_string());
+        if let Mention::Unknown(reason) = mention {
+            self.add_unsearched(entry, exchange, reason);
         }
         matches!(mention, Mention::Found)
     }

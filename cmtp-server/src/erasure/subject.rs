@@ -8,7 +8,7 @@ use cmtp_codec::http::{ApiName, ApiPath, Attribution, DoorUser, Look};
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
-use cmtp_view::{Extent, Postdated, SearchGap, TextSearch};
+use cmtp_view::{Extent, HttpRequest, Postdated, SearchGap, TextSearch};
 use serde_json::Value;
 
 use crate::erasure::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
@@ -23,6 +23,8 @@ pub struct Subject {
     kind: Kind,
     /// The search for the words that count as a mention. Filters have none.
     search: Option<TextSearch>,
+    /// Whether those words include an API's path.
+    has_path: bool,
 }
 
 /// A search for a subject in the fields, bodies and WebSocket messages of one message.
@@ -30,14 +32,16 @@ pub(super) struct Mentions<'a> {
     subject: &'a Subject,
     search: Option<TextSearch>,
     is_found: bool,
+    /// Whether the subject has a path, and the message is a call to another API, which has paths of its own.
+    is_of_other_api: bool,
 }
 
 /// The result of a search for [`Mentions`].
 pub(super) enum Mention {
     Found,
     Absent,
-    /// The message has bytes that were not searched.
-    Unknown(SearchGap),
+    /// The message may mention the subject, for this reason.
+    Unknown(String),
 }
 
 #[derive(Clone, Debug)]
@@ -59,12 +63,12 @@ impl Subject {
         let is_target = matches!(kind, Kind::Target(_));
         let extent = if is_target { Extent::Path } else { Extent::DelimitedWord };
         let search = TextSearch::any_of(words).extent(extent);
-        Self { text: text.to_owned(), kind, search: Some(search) }
+        Self { text: text.to_owned(), kind, search: Some(search), has_path: false }
     }
 
     pub(super) fn matches(filter: &Filter, api: Option<&ApiName>) -> Self {
         let kind = Kind::Matches { filter: Box::new(filter.for_erasure()), api: api.cloned() };
-        Self { text: "the filters".to_owned(), kind, search: None }
+        Self { text: "the filters".to_owned(), kind, search: None, has_path: false }
     }
 
     pub(super) fn name(name: &str) -> Self {
@@ -187,7 +191,8 @@ impl Subject {
 
     /// Starts a search for mentions in one message.
     pub(super) fn mentions(&self) -> Mentions<'_> {
-        Mentions { subject: self, search: self.search.clone(), is_found: false }
+        let search = self.search.clone();
+        Mentions { subject: self, search, is_found: false, is_of_other_api: false }
     }
 }
 
@@ -195,6 +200,12 @@ impl Mentions<'_> {
     /// Searches the next layer.
     pub(super) fn push(&mut self, link: &Link) {
         let Some(search) = &mut self.search else { return };
+        if let Kind::Target(target) = &self.subject.kind
+            && let Some(own) = ApiName::in_target(target).filter(|_| self.subject.has_path)
+            && let Some(origin) = link.layer().filter(|it| it.step == Step::ORIGIN)
+        {
+            self.is_of_other_api = HttpRequest::of_origin(origin).is_some_and(|it| it.api != own);
+        }
         let is_key =
             |field: &Field| self.subject.persona().is_some_and(|it| it.0 == field.value[..]);
         self.is_found = self.is_found
@@ -207,12 +218,17 @@ impl Mentions<'_> {
     pub(super) fn finish(self) -> Mention {
         let Some(mut search) = self.search else { return Mention::Absent };
         if self.is_found || search.end() {
-            return Mention::Found;
+            return match self.is_of_other_api {
+                true => {
+                    Mention::Unknown("it has the path, but is a call to another API".to_owned())
+                }
+                false => Mention::Found,
+            };
         }
         match search.gap() {
             // A hash has no text that could remain, and a longer name is another subject's.
             None | Some(SearchGap::Withheld | SearchGap::InWord) => Mention::Absent,
-            Some(gap) => Mention::Unknown(gap.clone()),
+            Some(gap) => Mention::Unknown(gap.to_string()),
         }
     }
 }
@@ -256,8 +272,11 @@ impl FromStr for Subject {
             }
             _ => target,
         };
-        let words = Vec::from_iter([word].into_iter().chain(path.as_deref()));
-        Ok(Self::new(text, &words, Kind::Target(target)))
+        // After another opcode, the word is another target.
+        let opcode = target.split(':').next().unwrap_or_default();
+        let [read, write] = ["", "W"].map(|suffix| format!("{opcode}{suffix}:{word}"));
+        let words = Vec::from_iter([word, &read, &write].into_iter().chain(path.as_deref()));
+        Ok(Self { has_path: path.is_some(), ..Self::new(text, &words, Kind::Target(target)) })
     }
 }
 
@@ -339,7 +358,18 @@ mod tests {
         {
             assert!(is_mentioned("0xS:a:b", text), "{text}");
         }
-        for text in ["", "a:", "a:bc", "0xS:aa:b", "a:b.c", "a:b%41", "a:bé", "a:b@c"] {
+        for text in [
+            "",
+            "a:",
+            "a:bc",
+            "0xS:aa:b",
+            "a:b.c",
+            "a:b%41",
+            "a:bé",
+            "a:b@c",
+            "0xE:a:b",
+            "0xS:c:a:b",
+        ] {
             assert!(!is_mentioned("0xS:a:b", text), "{text}");
         }
     }
@@ -382,7 +412,7 @@ mod tests {
 
     #[test]
     fn only_the_target_of_an_api_has_a_path() {
-        assert!(is_mentioned("0xSW:shop:users:ada", "https://example.com/users/ada?page=2"));
+        assert!(is_mentioned("0xSW:shop:users:ada", "/users/ada?page=2"));
         assert!(!is_mentioned("0xS:0x001:ada", "/ada") && !is_mentioned("0xE:news:ada", "/ada"));
     }
 }

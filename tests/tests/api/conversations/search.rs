@@ -311,3 +311,27 @@ fn erasure_selects_what_a_search_lists_and_records_its_reason() {
     erase(&duplex, &["--target", "shop/d", "--yes"]).succeeded();
     assert_eq!(paths(&duplex), ["/e"]);
 }
+
+#[test]
+fn a_path_that_may_be_another_partys_is_listed_and_kept() {
+    // [ERA-10]
+    let duplex = Duplex::new("");
+    let listener = duplex.listener();
+    let kept = [
+        ("/host", "https://other.example/users/ann"),
+        ("/prefix", "https://other.example/admin/users/ann"),
+        ("/escaped", r"\/admin\/users\/ann"),
+        ("/query", "https://other.example/login?next=/users/ann"),
+        ("/target", "0xE:shop:users:ann"),
+        ("/admin/users/ann", ""),
+    ];
+    let erased = [("/a", "/users/ann"), ("/b", "see /users/ann"), ("/c", "0xSW:shop:users:ann")];
+    for (path, text) in kept.iter().chain(&erased) {
+        call(&duplex, &listener, &format!("GET {path}"), "", &format!("\"{text}\""));
+    }
+    for (subject, listed) in [("other/users/ann", 7), ("shop/users/ann", kept.len())] {
+        let error = erase(&duplex, &["--of", subject, "--mentions", "--yes"]).exited(1).err();
+        assert_has(&error, &[&format!("{listed} messages could not be fully searched")]);
+    }
+    assert_eq!(paths(&duplex), kept.map(|it| it.0));
+}

@@ -22,8 +22,8 @@ pub enum Extent {
     /// Whole words, for an erasure. In a script without spaces, a word ends only where that script does. A text
     /// within a longer word is the gap [`InWord`](crate::SearchGap::InWord).
     DelimitedWord,
-    /// A path or a target whose last segment is whole, for an erasure. Where only a word would end, the text is the
-    /// gap [`UnclearWord`](crate::SearchGap::UnclearWord).
+    /// A path or a target that continues no other, and whose last segment is whole, for an erasure. Where only a word
+    /// would start or end, the text is the gap [`UnclearWord`](crate::SearchGap::UnclearWord).
     Path,
 }
 
@@ -59,8 +59,15 @@ impl Extent {
         let after = neighbors(&after[..after.len().min(CONTEXT)]);
         let before = neighbors(&before[start.saturating_sub(CONTEXT)..]);
         let starts_parameter = before.ends_with('&') && is_parameter(&format!("{found}{after}"));
-        let has_start = starts_parameter
-            || !is_in_escape && !self.continues(found.chars().next(), before.chars().rev());
+        let has_start = match self {
+            // After a host or a further segment, it may be another party's.
+            Self::Path => before
+                .chars()
+                .next_back()
+                .is_none_or(|it| it.is_whitespace() || it.is_control() || PATH_STARTS.contains(it)),
+            _ if starts_parameter => true,
+            _ => !is_in_escape && !self.continues(found.chars().next(), before.chars().rev()),
+        };
         let has_end = after.strip_prefix('&').is_some_and(is_parameter)
             || match self {
                 Self::Path if after.starts_with(separator(found.as_bytes())) => true,
@@ -174,6 +181,8 @@ fn without_suffix(after: &str) -> &str {
 pub(super) const CONTEXT: usize = 48;
 /// The punctuation that surely ends a word.
 const WORD_ENDS: &str = "\"<>/\\?#()[]{},;:|=!«»“”„…–—、。，：；！？「」（）";
+/// The punctuation after which a path or a target surely starts.
+const PATH_STARTS: &str = "\"'<>([«“„";
 /// The punctuation that no segment of a path has without an escape.
 const PATH_ENDS: &str = "\"<>/\\?#";
 /// None is a top-level domain.

@@ -39,7 +39,7 @@ pub enum SearchGap {
     OverBudget,
     /// The text is only within a longer word, which an erasure must neither select nor overlook.
     InWord,
-    /// The text is in binary data, an event or a path, where the end of its word is unknown.
+    /// The text is in binary data, an event or a path, where the start or end of its word is unknown.
     UnclearWord,
 }
 
@@ -77,7 +77,7 @@ impl fmt::Display for SearchGap {
             Self::InWord => {
                 "the text is only within a longer word, which may be someone else's; --within-words selects such calls"
             }
-            Self::UnclearWord => "binary data, an event or a path has the text, but perhaps within a longer word",
+            Self::UnclearWord => "binary data, an event or a path has the text, but perhaps within a longer word or URL",
             Self::Unreadable => "a part can't be decrypted",
         })
     }
