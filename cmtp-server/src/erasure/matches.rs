@@ -76,9 +76,6 @@ impl Matches {
         let unfinished = scan.finish();
         let undecided_since = Some(unfinished.iter().map(|it| it.time).fold(last_time, u64::min));
         unfinished.into_iter().for_each(add);
-        if !has_filters {
-            matches = Self { senders: matches.senders, ..Self::default() };
-        }
         Ok(Self { undecided_since, ..matches })
     }
 
@@ -89,28 +86,35 @@ impl Matches {
         api: Option<&ApiName>,
         credentials: &UserCredentials,
     ) {
-        match ErasureMatch::of(request, filter, api.map(ApiName::as_str), &credentials.own) {
+        let with =
+            |credentials| ErasureMatch::of(request, filter, api.map(ApiName::as_str), credentials);
+        let mut list = |reason, is_in_word| {
+            let target = read_form(request.target.as_deref().unwrap_or_default());
+            self.unsearched.push(Unsearched { entry: request.index, target, reason, is_in_word });
+        };
+        match with(&credentials.own) {
             ErasureMatch::Selected => {
                 self.senders.insert(request.begin, request.sender().unwrap_or_default());
             }
             ErasureMatch::OwnRecord => self.own_records += 1,
-            ErasureMatch::Unsearched => {
-                let target = read_form(request.target.as_deref().unwrap_or_default());
-                let reason = request.unsearched();
-                let is_in_word = request.has_text_only_in_word();
-                self.unsearched.push(Unsearched {
-                    entry: request.index,
-                    target,
-                    reason,
-                    is_in_word,
-                });
+            ErasureMatch::Unsearched => list(request.unsearched(), request.has_text_only_in_word()),
+            // [DOR-38]
+            ErasureMatch::Other
+                if let Some(user) =
+                    request.user().filter(|it| credentials.rekeyed.contains(it))
+                    && with(&credentials.rekeyed) != ErasureMatch::Other =>
+            {
+                list(
+                    format!("{user} is a fingerprint under another key, and may be this user"),
+                    false,
+                );
             }
             ErasureMatch::Other => {}
         }
     }
 }
 
-/// [DOR-38] Searches the whole journal for the credentials of a user that an API names.
+/// [DOR-38] Searches the whole journal for the credentials of a user of an API that checks them.
 pub(super) fn find_credentials(
     subject: &Subject,
     erasure: &Erasure<'_>,

@@ -79,7 +79,8 @@ impl Erasure<'_> {
             self.program.notify(Notice::Postdated(time));
         }
         let mut gap = self.damage(&mut plan);
-        if self.options.with_mentions || subject.filter().is_some() {
+        let is_rekeyed = !plan.credentials.rekeyed.is_empty();
+        if self.options.with_mentions || subject.filter().is_some() || is_rekeyed {
             gap = gap.or(unsearched(&plan));
         }
         if plan.unfinished > 0 && !is_in_use(&self.journal)? {

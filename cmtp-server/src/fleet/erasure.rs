@@ -27,6 +27,8 @@ pub struct ErasurePlan {
     pub credentials: BTreeSet<String>,
     /// The user's credentials that others may have too. Their calls without a name are kept.
     pub kept_credentials: BTreeSet<String>,
+    /// The credentials that may be the user's from before a node joined. Their calls without a name are kept.
+    pub rekeyed_credentials: BTreeSet<String>,
     /// The reasons why a call may remain, or may be missing here, one sentence each.
     pub warnings: Vec<String>,
     #[serde(skip)]
@@ -131,6 +133,7 @@ impl Fleet {
             warnings: credentials.doubts().iter().map(|doubt| format!("kept: {doubt}")).collect(),
             credentials: credentials.own,
             kept_credentials: credentials.uncertain,
+            rekeyed_credentials: credentials.rekeyed,
             order: order.clone(),
             last_times: Vec::new(),
         };

@@ -1,11 +1,14 @@
 //! [DOR-38] The calls that may be a user's, but that the API did not name, such as timeouts.
+//!
+//! A fingerprint depends on a key, so one credential has several if the node has replaced that key.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
-use cmtp_codec::Link;
+use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::{ApiName, Attribution, Secrets};
 use cmtp_codec::journal::Record;
-use cmtp_spec::{Opcode, Status};
+use cmtp_codec::{KeyList, Link, PublicKey};
+use cmtp_spec::{EntryType, Opcode, Status};
 
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
@@ -19,6 +22,8 @@ pub struct CredentialSearch {
     uses: HashMap<String, Uses>,
     /// The calls that the API may still name, by their node and their first entry.
     open: HashMap<(u32, u64), CredentialCall>,
+    /// The nodes that are in a fleet, at the last record that was read of each.
+    in_fleet: BTreeSet<u32>,
     apis: BTreeSet<String>,
     has_session: bool,
     failed_sessions: u64,
@@ -36,6 +41,8 @@ pub struct UserCredentials {
     pub own: BTreeSet<String>,
     /// The user's other credentials that have calls without a name. Those may be somebody else's.
     pub uncertain: BTreeSet<String>,
+    /// The credentials that have calls without a name, and that may be the user's under another fingerprint.
+    pub rekeyed: BTreeSet<String>,
     /// The number of failed calls with only cookies and no name, if the user calls with only cookies too.
     pub failed_sessions: u64,
 }
@@ -43,29 +50,41 @@ pub struct UserCredentials {
 #[derive(Debug)]
 struct CredentialCall {
     attribution: Attribution,
-    api: String,
+    scope: FingerprintScope,
     has_cookies: bool,
     /// Whether the API may have recognized the caller by another header than the credential.
     has_several_secrets: bool,
 }
 
+/// The calls in which a credential has the same fingerprint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct FingerprintScope {
+    api: String,
+    /// The listener's key, which changes with that of the fingerprints. It is `None` in a fleet, whose nodes share one.
+    listener: Option<PublicKey>,
+}
+
 /// What the calls with one credential show.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Uses {
+    scope: FingerprintScope,
     has_user: bool,
+    has_named: bool,
     has_unnamed: bool,
     /// Whether others may have it too, such as the key of a web application.
     may_be_shared: bool,
 }
 
 impl CredentialSearch {
-    /// Starts a search at `api`, or at all APIs. Returns `None` unless an API may have identified `user`.
+    /// Starts a search at `api`, or at all APIs. Returns `None` unless `user` is a credential, or an API may have
+    /// identified them.
     pub fn new(user: &str, api: Option<&ApiName>) -> Option<Self> {
-        Attribution::is_identified(user).then(|| Self {
+        Attribution::is_attributed(user).then(|| Self {
             user: user.to_owned(),
             api: api.cloned(),
             uses: HashMap::new(),
             open: HashMap::new(),
+            in_fleet: BTreeSet::new(),
             apis: BTreeSet::new(),
             has_session: false,
             failed_sessions: 0,
@@ -75,6 +94,12 @@ impl CredentialSearch {
 
     /// Reads the record at `index` of the journal of `node`.
     pub fn push(&mut self, node: u32, index: u64, record: &Record) {
+        if record.entry.entry_type == EntryType::KEYS
+            && let Some(list) = record.hidden.content(&record.entry.seal)
+            && KeyList::from_bytes(list).is_ok_and(|it| Certificate::of(&it).is_some())
+        {
+            self.in_fleet.insert(node);
+        }
         if !record.entry.is_of_message() {
             return;
         }
@@ -82,9 +107,10 @@ impl CredentialSearch {
             let links = record_links(index, record);
             let may_be_call = matches!(record.entry.opcode, Opcode::S | Opcode::SW);
             self.has_gap |= may_be_call && links.is_empty();
-            let is_wanted =
-                |call: &CredentialCall| self.api.as_ref().is_none_or(|it| it.as_str() == call.api);
-            CredentialCall::of(&links).filter(is_wanted)
+            let is_wanted = |call: &CredentialCall| {
+                self.api.as_ref().is_none_or(|it| it.as_str() == call.scope.api)
+            };
+            CredentialCall::of(&links, self.in_fleet.contains(&node)).filter(is_wanted)
         } else {
             let mut open = self.open.remove(&(node, record.begin));
             open.iter_mut().for_each(|it| it.attribution.extend(&record_links(index, record)));
@@ -128,10 +154,18 @@ impl CredentialSearch {
         }
         let failed_sessions = if self.has_session { self.failed_sessions } else { 0 };
         let mut found = UserCredentials { apis: self.apis, failed_sessions, ..Default::default() };
-        for (credential, uses) in self.uses {
-            if uses.has_user && uses.has_unnamed {
+        let used = self.uses.iter().filter(|(id, uses)| uses.has_user || **id == self.user);
+        let scopes: HashSet<_> = used.map(|(_, uses)| &uses.scope).collect();
+        let is_named = Attribution::is_identified(&self.user);
+        for (credential, uses) in self.uses.iter().filter(|(_, uses)| uses.has_unnamed) {
+            let is_of_other_key =
+                |it: &&FingerprintScope| it.api == uses.scope.api && **it != uses.scope;
+            if uses.has_user {
                 let is_own = !uses.may_be_shared && !self.has_gap;
-                if is_own { &mut found.own } else { &mut found.uncertain }.insert(credential);
+                if is_own { &mut found.own } else { &mut found.uncertain }
+                    .insert(credential.clone());
+            } else if !(is_named && uses.has_named) && scopes.iter().any(is_of_other_key) {
+                found.rekeyed.insert(credential.clone());
             }
         }
         found
@@ -141,7 +175,7 @@ impl CredentialSearch {
         let Attribution { identified, credential, .. } = call.attribution;
         let is_own = identified.as_ref() == Some(&self.user);
         if is_own {
-            self.apis.insert(call.api);
+            self.apis.insert(call.scope.api.clone());
         }
         let Some(credential) = credential else {
             self.has_session |= is_own && call.has_cookies;
@@ -149,8 +183,10 @@ impl CredentialSearch {
             self.failed_sessions += u64::from(has_failed && call.has_cookies);
             return;
         };
-        let uses = self.uses.entry(credential).or_default();
+        let first = || Uses { scope: call.scope, ..Uses::default() };
+        let uses = self.uses.entry(credential).or_insert_with(first);
         uses.has_user |= is_own;
+        uses.has_named |= identified.is_some();
         uses.has_unnamed |= identified.is_none();
         uses.may_be_shared |= match identified {
             Some(_) => !is_own || call.has_several_secrets,
@@ -178,7 +214,13 @@ impl UserCredentials {
                 self.failed_sessions
             )
         });
-        uncertain.into_iter().chain(sessions).collect()
+        let rekeyed = (!self.rekeyed.is_empty()).then(|| {
+            format!(
+                "the key of the fingerprints has changed, so these may be this user's too: {}",
+                Self::listed(&self.rekeyed)
+            )
+        });
+        uncertain.into_iter().chain(rekeyed).chain(sessions).collect()
     }
 
     /// Returns the first few of `credentials`, for a message.
@@ -190,14 +232,17 @@ impl UserCredentials {
 }
 
 impl CredentialCall {
-    fn of(links: &[Link]) -> Option<Self> {
+    fn of(links: &[Link], is_in_fleet: bool) -> Option<Self> {
         let attribution = Attribution::of(links)?;
         let origin = links.first().and_then(Link::layer)?;
         // Each handshake has this header, which is no credential.
         let secrets = || Secrets::named_by(origin).filter(|name| *name != "sec-websocket-key");
         Some(Self {
             attribution,
-            api: ApiName::in_origin(origin)?.to_owned(),
+            scope: FingerprintScope {
+                api: ApiName::in_origin(origin)?.to_owned(),
+                listener: (!is_in_fleet).then_some(origin.actor),
+            },
             has_cookies: secrets().any(|name| name == "cookie"),
             has_several_secrets: secrets().count() > 1,
         })

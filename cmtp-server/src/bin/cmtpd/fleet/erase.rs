@@ -110,6 +110,12 @@ fn ensure_searched(plan: &ErasurePlan) -> anyhow::Result<()> {
          them with --id if they match",
         count(plan.unsearched.len(), "message", "messages")
     );
+    // [DOR-38]
+    ensure!(
+        plan.rekeyed_credentials.is_empty(),
+        "a fingerprint changes when a node joins, so these may be the same user; check each with `cmtp audit search --user`: {}",
+        Vec::from_iter(plan.rekeyed_credentials.iter().map(String::as_str)).join(", ")
+    );
     Ok(())
 }
 

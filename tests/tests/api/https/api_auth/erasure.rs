@@ -95,6 +95,29 @@ fn an_erasure_takes_the_unnamed_calls_of_a_credential_that_nobody_shares() {
 }
 
 #[test]
+fn calls_under_another_key_of_the_fingerprints_are_listed() {
+    // [DOR-38]
+    let mut public = Public::open("");
+    public.fail(with("sk_1", "GET /acme/before"));
+    public.named(with("sk_2", "GET /globex/before"), "globex");
+    public.scene.node.kill();
+    public.scene.node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
+    public.scene.node.restart();
+    public.named(with("sk_1", "GET /acme/named"), "acme");
+    public.fail(with("sk_1", "GET /acme/after"));
+    let [before, after] = ["/acme/before", "/acme/after"].map(|path| public.user_of(path));
+    for user in [after.as_str(), "api/acme"] {
+        let (_, notes) = public.search(&["--user", user]);
+        assert!(notes.contains(&format!("this user's too: {before}\n")), "{notes}");
+        public.erase(&["--user", user, "--writes", "--dry-run"]).succeeded();
+        let listed = public.erase(&["--user", user]).exited(1).both();
+        assert!(listed.contains(&format!("{before} is a fingerprint under another")), "{listed}");
+    }
+    assert_eq!(public.left(), [1, 1, 0, 0, 0]);
+    public.erase(&["--user", &before]).succeeded();
+}
+
+#[test]
 fn an_erasure_takes_the_calls_that_end_while_it_makes_its_plan() {
     let public = Public::open("");
     let call = |path: &str, size: usize| {

@@ -96,7 +96,7 @@ impl Search {
             )));
         }
         // [DOR-38] The credentials of an API's own user can be in any earlier call.
-        let needs_all = self.filter.user.as_deref().is_some_and(Attribution::is_identified);
+        let needs_all = self.filter.user.as_deref().is_some_and(Attribution::is_attributed);
         if let Some(since) = self.filter.since.filter(|_| !needs_all) {
             journals.iter_mut().try_for_each(|it| it.skip_until(since))?;
         }
