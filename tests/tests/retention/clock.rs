@@ -94,18 +94,14 @@ async fn a_brief_jump_of_the_clock_destroys_nothing() {
 }
 
 #[tokio::test]
-async fn a_jump_of_over_a_day_destroys_nothing_until_its_date_is_confirmed() {
+async fn a_lasting_jump_destroys_nothing_until_its_date_is_confirmed() {
     // [RET-6]
     const ADVICE: &str = "set confirmed-date = ";
     let mut scene = Scene::new("age = \"3h\"\nclock-wait = \"1s\"");
-    scene.says("pub ~orders old-order");
-    scene.at(8);
-    scene.loses("old-order").await;
-
     scene.says("pub ~orders new-order");
-    scene.at(20 * 24);
     // The second start finds only entries with the wrong time.
-    for _ in 0..2 {
+    for hours in [8, 20 * 24] {
+        scene.at(hours);
         until("the node asks for the date", async || scene.warns_of(ADVICE)).await;
         scene.says("call ~0xS:echo -d later");
         // The jump outlasts `clock-wait`.

@@ -117,6 +117,6 @@ async fn run(
 }
 
 /// A follower runs no retention, so this is its only warning.
-const HELD: &str = "pruning is late, because the clock jumped or the node was down for over a day; check the clock, \
+const HELD: &str = "pruning is late, because the clock jumped or the node was down; check the clock, \
                     and set retention.confirmed-date to today";
 const RETRY_MAX: Duration = Duration::from_secs(600);

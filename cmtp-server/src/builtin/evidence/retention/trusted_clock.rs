@@ -1,6 +1,6 @@
 //! [RET-6] The time by which messages expire and are pruned.
 //!
-//! A short jump of the wall clock counts once it has lasted, and a long one only once the operator has confirmed the
+//! A node can't tell a jump of the wall clock from an outage, so neither counts until the operator has confirmed the
 //! date. The journal soon has the wrong time too, so a file has the trusted one for the next start.
 
 use std::fs;
@@ -21,7 +21,7 @@ use crate::clock::{self, micros};
 use crate::config::{Config, RetentionSettings};
 use crate::storage::journal::Journal;
 
-/// A [`SteadyClock`] that outlasts restarts, and follows no long jump by itself.
+/// A [`SteadyClock`] that outlasts restarts, and follows no jump by itself.
 pub(super) struct TrustedClock {
     steady: SteadyClock,
     file: PathBuf,
@@ -35,6 +35,8 @@ pub(crate) struct ClockRules {
     /// `retention.clock-wait`. Zero turns all checks off.
     wait: Duration,
     confirmed: Option<Date>,
+    /// The lag beyond `wait` that causes no warning, in microseconds.
+    tolerance: u64,
     /// Whether anything expires.
     is_used: bool,
 }
@@ -43,12 +45,12 @@ pub(crate) struct ClockRules {
 pub(super) struct TrustedTime {
     pub(super) now: u64,
     wall: u64,
-    /// Whether `now` does not catch up until the operator confirms the date.
+    /// Whether `now` is far behind, and does not catch up until the operator confirms the date.
     pub(super) is_held: bool,
 }
 
 impl TrustedClock {
-    /// Starts from the time in the data directory `data`, and from the newest entry that is old enough. Later entries
+    /// Starts from the time in the data directory `data`, or else from the newest entry that is old enough. Later entries
     /// may come from earlier starts under a wrong clock.
     pub(super) async fn start(journal: &Arc<Journal>, data: &Path, rules: ClockRules) -> Self {
         let now = read_clocks();
@@ -58,8 +60,10 @@ impl TrustedClock {
         let read = move |journal: &Journal| {
             let saved = fs::read_to_string(path).ok().and_then(|it| it.trim().parse().ok());
             // If the journal can't be read, it shows no time to have passed.
-            let entry = journal.follow().last_until(before);
-            start_time(saved, entry.map_or(0, |entry| entry.map_or(before, |it| it.time)))
+            saved.unwrap_or_else(|| {
+                let entry = journal.follow().last_until(before);
+                entry.map_or(0, |entry| entry.map_or(before, |it| it.time))
+            })
         };
         let time = blocking(journal, read).await.unwrap_or(0);
         Self { steady: SteadyClock::new(time, now), file, saved: None }
@@ -86,12 +90,12 @@ impl TrustedClock {
         // First count the uptime since the last reading, because a long sweep is no jump.
         self.steady.advance_if(reading, rules.wait, false);
         let passed = self.steady.passed();
-        let is_held = !rules.trusts(wall, wall.saturating_sub(passed));
-        let now = self.steady.advance_if(reading, rules.wait, !is_held);
+        let is_trusted = wall <= passed || rules.confirms(wall);
+        let now = self.steady.advance_if(reading, rules.wait, is_trusted);
         if self.steady.passed().abs_diff(passed) > HOUR {
             self.saved = None;
         }
-        TrustedTime { now, wall, is_held }
+        TrustedTime { now, wall, is_held: !is_trusted && rules.is_late(wall - now) }
     }
 }
 
@@ -100,26 +104,29 @@ impl ClockRules {
         Self {
             wait: config.retention_clock_wait,
             confirmed: config.retention_confirmed_date,
+            tolerance: config.retention.age.map_or(LAG_MAX, |age| micros(age).min(LAG_MAX)),
             is_used: config.retention != RetentionSettings::default(),
         }
     }
 
-    /// Returns whether a steady wall clock counts, if it is `ahead` of the trusted time.
-    fn trusts(&self, wall: u64, ahead: u64) -> bool {
+    /// Returns whether a steady wall clock counts, although it is ahead of the trusted time.
+    fn confirms(&self, wall: u64) -> bool {
         // A day's difference allows for the operator's time zone, and for midnight during the wait.
         let is_near = |(confirmed, today): (Date, Date)| (today - confirmed).get_days().abs() <= 1;
-        // An ordinary start lags by about `wait`.
-        self.wait.is_zero()
-            || ahead <= micros(self.wait).saturating_add(JUMP_MAX)
-            || self.confirmed.zip(date_of(wall)).is_some_and(is_near)
+        self.wait.is_zero() || self.confirmed.zip(date_of(wall)).is_some_and(is_near)
+    }
+
+    fn is_late(&self, lag: u64) -> bool {
+        // The first start lags by about `wait`.
+        lag > micros(self.wait).saturating_add(self.tolerance)
     }
 }
 
 impl TrustedTime {
     /// Returns a warning if this time is far behind the wall clock.
-    pub(super) fn warning(&self, ClockRules { wait, .. }: ClockRules) -> Option<String> {
+    pub(super) fn warning(&self, rules: ClockRules) -> Option<String> {
         let ahead = self.wall - self.now;
-        if ahead <= micros(wait).saturating_add(HOUR) {
+        if !rules.is_late(ahead) {
             return None;
         }
         let advice = if self.is_held {
@@ -132,24 +139,13 @@ impl TrustedTime {
             format!(
                 "retention follows once the clock has run steadily for {} (retention.clock-wait), so correct it now \
                  if it is wrong",
-                format_duration(wait)
+                format_duration(rules.wait)
             )
         };
         Some(format!(
-            "the clock jumped ahead by about {}, or the node was down for that long; {advice}",
+            "the clock jumped ahead by about {}, or the node was down for that long in all; {advice}",
             format_duration(Duration::from_secs(ahead / HOUR * 3_600))
         ))
-    }
-}
-
-/// Returns the time to start from, given the `saved` one and that of an `entry`.
-///
-/// Without the entry, a node that restarts more often than its clock can catch up would fall behind.
-fn start_time(saved: Option<u64>, entry: u64) -> u64 {
-    match saved {
-        Some(saved) if entry.saturating_sub(saved) > JUMP_MAX => saved,
-        Some(saved) => saved.max(entry),
-        None => entry,
     }
 }
 
@@ -163,9 +159,10 @@ fn read_clocks() -> ClockReading {
 
 /// The file in the data directory, with microseconds since 1970.
 const FILE: &str = "retention-time";
-/// The longest jump that counts without a confirmation, in microseconds.
-const JUMP_MAX: u64 = 24 * HOUR;
-const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+/// The longest lag without a warning, in microseconds.
+const LAG_MAX: u64 = 24 * HOUR;
+/// Each restart adds up to this time to the lag.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -174,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_jump_counts_only_with_its_date() {
+    fn a_jump_counts_only_with_its_date() {
         // [RET-6]
         let start = Instant::now();
         let at = |hours: u64, wall: u64| ClockReading {
@@ -185,9 +182,12 @@ mod tests {
         let mut clock = TrustedClock { steady, file: PathBuf::new(), saved: None };
         // Hours since the start, the wall clock, the confirmed day of January 1970, and the trusted time.
         for (hours, wall, confirmed, time) in [
-            // A short jump.
-            (1, 121, None, 101),
-            (2, 122, None, 122),
+            // Two short jumps.
+            (1, 111, None, 101),
+            (2, 112, None, 102),
+            (3, 123, None, 103),
+            (4, 124, None, 104),
+            (5, 125, Some(6), 125),
             // A pause between two readings.
             (50, 170, None, 170),
             // Briefly set back.
@@ -204,7 +204,8 @@ mod tests {
             (69, 702, Some(21), 496),
         ] {
             let confirmed = confirmed.map(|day| date(1970, 1, day));
-            let rules = ClockRules { wait: Duration::from_secs(3_600), confirmed, is_used: true };
+            let wait = Duration::from_secs(3_600);
+            let rules = ClockRules { wait, confirmed, tolerance: LAG_MAX, is_used: true };
             assert_eq!(
                 clock.advance(at(hours, wall), rules).now,
                 time * HOUR,
