@@ -133,7 +133,7 @@ fn the_right_backup_after_a_wrong_one_keeps_the_keys_and_marks_of_both() {
     let right = back_up(&fixture.node, &fixture.home, "right");
     stop(&mut fixture.node);
     fs::remove_dir_all(fixture.node.data()).unwrap();
-    fixture.node.cmtpd(&["restore", path(&wrong)]).succeeded();
+    fixture.node.cmtpd(&["restore", path(&wrong), "--keep-access"]).succeeded();
     fixture.node.restart();
     renew(&mut fixture);
     let wrong_proof = save(&fixture, "wrong.cmtp");
@@ -313,7 +313,13 @@ fn the_backup_of_a_cluster_becomes_a_single_node() {
     ])
     .succeeded();
     let (backup, data) = (back_up(cluster.any(), &home, "backup"), home.file("data"));
-    let output = Node::stopped(&data).cmtpd(&["restore", path(&backup), "--root", &cluster.root()]);
+    let output = Node::stopped(&data).cmtpd(&[
+        "restore",
+        path(&backup),
+        "--keep-access",
+        "--root",
+        &cluster.root(),
+    ]);
     assert!(output.succeeded().out().contains("cmtpd cluster init"));
     let node = Node::start_in(&data, "", &[]);
     home.cmtp(["put", &node.url("0x001:shape"), "round", "--token", &token]).succeeded();

@@ -23,8 +23,10 @@ use cmtp_base::platform;
 use cmtp_client::archive::{Archive, BucketUrl, NodeArchive};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::Certificate;
+use cmtp_codec::team::{Change, MemberState};
 use cmtp_codec::{Mark, PublicKey};
 use cmtp_spec::KeyUse;
+use cmtp_view::value::count;
 
 use crate::clock;
 use crate::cluster::recover::Survivor;
@@ -35,13 +37,14 @@ use crate::cluster::restore::directory::{
 };
 pub use crate::cluster::restore::error::RestoreError;
 use crate::cluster::restore::error::at;
-use crate::cluster::restore::removed::{Doubtful, Removed};
+use crate::cluster::restore::removed::{Doubtful, Removed, read_team};
 use crate::cluster::restore::stopped::Stopped;
 use crate::config::{ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, PEERS};
 use crate::node::archive::{ArchiveState, ArchivedSecrets};
 use crate::node::backup::files::{chown_tree, copy_dir};
 use crate::node::backup::{BackedUp, copy_data, mark_as_copy};
 use crate::node::keys::{EMPTY_MARK, RESTORING, rotate};
+use crate::node::repeat::Removals;
 use crate::node_keys::{
     NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
 };
@@ -97,11 +100,10 @@ pub struct Restored {
 pub struct RestoreOptions {
     /// The archive from which the journal is continued.
     pub archive: Option<ArchiveSettings>,
-    /// Whether the backup's API keys work even if they may have been removed since.
+    /// Whether the backup's API keys, members and secrets work even if they may have been removed or replaced since.
     pub keeps_api_keys: bool,
-    /// Whether to drop those keys even if only the backup is left, so that none works. Such a restore needs one of
-    /// the two choices.
-    pub drops_api_keys: bool,
+    /// Whether to drop that access. If only the backup is left, a restore needs one of the two choices.
+    pub drops_access: bool,
     /// Whether to rehearse the restore. The node may then still run.
     pub is_test: bool,
     /// Is told for how long the restore watches the archive, to see that the node has stopped.
@@ -230,9 +232,8 @@ impl Restore<'_> {
         earlier.retain(|it| !ArchiveState::of(it).is_test());
         let has_source = own.is_some()
             || earlier.iter().any(|it| it.join(JOURNAL).exists() || it.join(DOORS).exists());
-        if let Some(backup) = backup.filter(|_| !has_source) {
-            // The copy may take hours.
-            self.check_api_keys(backup)?;
+        if !has_source {
+            self.check_choice()?;
         }
         let watched = own.as_ref().filter(|_| !options.is_test);
         let stopped = watched.map(|it| Stopped::watch(it, options.on_wait)).transpose()?;
@@ -271,7 +272,7 @@ impl Restore<'_> {
         extended.warnings.extend(stopped.as_ref().and_then(|it| it.warning(last_entry)));
         extended.warnings.extend(self.unarchived_warning(last_entry));
         let has_later_keys = self.merge_keys(&keys, &earlier, &extended, last_entry)?;
-        let key_list = match (keys.is_member(), options.is_test) {
+        let mut key_list = match (keys.is_member(), options.is_test) {
             (true, _) => leave_cluster(staging, root)?,
             // Anyone who saw a later list would reject that of the real node.
             (false, true) => NodeKeys::load(staging)?.list().number,
@@ -288,12 +289,18 @@ impl Restore<'_> {
             .map(|own| removed.add_archive(own, &extended.notes, last_entry, was_signed));
         let has_archived_removals = archived.transpose().map_err(AuditError::from)? == Some(true);
         removed.access.apply(staging)?;
-        if !has_source {
-            // A member's keys have only now left its journal.
-            self.check_api_keys(staging)?;
+        let from_archive = extended.tree.size - copied.size;
+        if !options.is_test && !has_archived_removals && from_archive == 0 {
+            if !removed.has_all_entries {
+                extended.warnings.extend(self.end_access(&mut removed.entries)?);
+            }
+            if (!has_later_keys || removed.is_outdated) && !options.keeps_api_keys {
+                key_list = replace_secrets(staging, root)?;
+                extended.warnings.push(NEW_SECRETS.to_owned());
+            }
         }
         // [ARC-17] A rehearsal listens only on loopback addresses.
-        let is_bare_test = options.is_test && !has_source && !options.drops_api_keys;
+        let is_bare_test = options.is_test && !has_source && !options.drops_access;
         let keeps_api_keys = options.keeps_api_keys || is_bare_test;
         let Doubtful { removed: removed_api_keys, unconfirmed, regrouped } =
             removed.apply(staging, keeps_api_keys).map_err(at(staging))?;
@@ -310,7 +317,7 @@ impl Restore<'_> {
         Ok(Restored {
             node: keys.public(),
             last_entry,
-            from_archive: extended.tree.size - copied.size,
+            from_archive,
             key_list,
             has_later_keys,
             knows_removals: removed.is_complete,
@@ -329,14 +336,40 @@ impl Restore<'_> {
         })
     }
 
-    /// [LOG-30] Fails if `directory` has API keys, and the operator has chosen neither to keep nor to drop them.
-    fn check_api_keys(self, directory: &Path) -> Result<(), RestoreError> {
-        let RestoreOptions { keeps_api_keys, drops_api_keys, is_test, .. } = *self.options;
-        let keys = working_api_keys(directory).len();
-        if keys == 0 || keeps_api_keys || drops_api_keys || is_test {
-            return Ok(());
+    /// [LOG-30] Fails unless the operator has chosen to keep or to drop the access that may have been removed.
+    fn check_choice(self) -> Result<(), RestoreError> {
+        let RestoreOptions { keeps_api_keys, drops_access, is_test, .. } = *self.options;
+        if keeps_api_keys || drops_access || is_test {
+            Ok(())
+        } else {
+            Err(RestoreError::UnknownRemovals)
         }
-        Err(RestoreError::UnconfirmedApiKeys(keys))
+    }
+
+    /// [LOG-30] Ends the backup's sessions and invitations, and blocks its members unless the operator keeps them.
+    /// Returns a warning if it blocks any.
+    fn end_access(self, removals: &mut Removals) -> Result<Option<String>, RestoreError> {
+        let are_kept = self.options.keeps_api_keys;
+        let team = read_team(self.staging).map_err(io::Error::other).map_err(at(self.staging))?;
+        removals.end_sessions();
+        let mut members = 0_usize;
+        for (key, member) in team.after(None) {
+            match member.state {
+                MemberState::Invited => removals.add_change(*key, Change::Cancel),
+                MemberState::Active if !are_kept => {
+                    self.check_choice()?;
+                    removals.add_change(*key, Change::Remove);
+                    members += 1;
+                }
+                _ => {}
+            }
+        }
+        Ok((members > 0).then(|| {
+            format!(
+                "the node blocks its {} until `cmtpd member add`. To keep them, repeat the restore with --keep-access before you start the node",
+                count(members, "member", "members")
+            )
+        }))
     }
 
     /// Copies the backup, or else the secrets in `archive`.
@@ -456,7 +489,7 @@ fn unconfirmed_warning(keys: &[String], are_kept: bool) -> Option<String> {
             "these API keys work again, even if you have removed them or changed their groups: {names}"
         ),
         false => format!(
-            "these API keys may have been removed or changed, so they no longer work: {names}. To keep them, repeat the restore with --keep-api-keys before you start the node"
+            "these API keys may have been removed or changed, so they no longer work: {names}. To keep them, repeat the restore with --keep-access before you start the node"
         ),
     })
 }
@@ -481,6 +514,14 @@ fn renew(staging: &Path, root: &RootKey) -> Result<u64, RotateError> {
     Ok(list?.number)
 }
 
+/// [LOG-30] Ends the keys that give access, because they may have been replaced as stolen. Returns the new list's number.
+///
+/// The layer key stays unmarked, or no proof of a lost call could be authentic.
+fn replace_secrets(staging: &Path, root: &RootKey) -> Result<u64, RotateError> {
+    let rotation = Rotation { uses: vec![KeyUse::TLS, KeyUse::TOKEN], at_once: true };
+    Ok(rotate(staging, root, &rotation, clock::now())?.number)
+}
+
 /// Turns a member's backup into a single node, and returns the number of its new key list.
 fn leave_cluster(staging: &Path, root: &RootKey) -> Result<u64, RestoreError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -490,6 +531,7 @@ fn leave_cluster(staging: &Path, root: &RootKey) -> Result<u64, RestoreError> {
 }
 
 const STOLEN_SIGNER: &str = "a key that you replaced as stolen has signed the archived secrets, so no API key or proof link works; add new API keys, or restore a later backup";
+const NEW_SECRETS: &str = "the backup's secrets may have been stolen, so the node has new ones; if a service has a copy of the node's key set, replace that";
 const UNARCHIVED: &str = "the replaced data has later entries, which the restored node lacks; save their proofs before you delete it";
 
 /// A failed restore starts over, so it outlasts three requests that time out.

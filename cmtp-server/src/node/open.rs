@@ -362,7 +362,7 @@ async fn open_log(
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(number, "{}", restore_notice(config.follow_log));
     tracing::warn!(
-        "if cmtpd restore had neither the replaced data nor an archive, values erased and sessions revoked after the backup are back, and so are removed members and used invitations; in that case, repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
+        "if cmtpd restore had neither the replaced data nor an archive, values erased after the backup are back, and later blocks and policies are lost; in that case, repeat those changes"
     );
     for api in ApiKeyFile::apis_in_node(&config.data) {
         // The listener reports a lost or damaged file.

@@ -9,7 +9,7 @@ use std::{fs, io};
 use cmtp_base::files::{Existing, sync_directory, write_whole};
 use cmtp_codec::Entry;
 use cmtp_codec::journal::{Degree, Erasure, Record};
-use cmtp_codec::session::Message;
+use cmtp_codec::session::{Message, Random};
 use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
@@ -48,6 +48,18 @@ impl Removals {
         self.0.extend(degree.entry_type().name().map(|name| format!("{name} {seal}")));
     }
 
+    /// Adds a change to the team.
+    pub(crate) fn add_change(&mut self, key: PublicKey, change: Change) {
+        let entry = TeamEntry { salt: Random([0; 32]), time: 0, key, change }.to_bytes();
+        let line = |name| format!("{name} {}", String::from_utf8_lossy(&entry).trim_end());
+        self.0.extend(EntryType::TEAM.name().map(line));
+    }
+
+    /// Adds the revocation of every session.
+    pub(crate) fn end_sessions(&mut self) {
+        self.0.extend(EntryType::REVOKED.name().map(|name| format!("{name} {ALL_SESSIONS}")));
+    }
+
     /// Adds them to those that wait in the data directory `data`.
     pub(crate) fn save(&self, data: &Path) -> io::Result<()> {
         let mut all = Self::load(data)?;
@@ -81,6 +93,12 @@ impl Node {
         }
         let sessions = &self.pipeline.iam.sessions;
         let (mut revocations, mut members, mut erasures) = (0, 0, 0);
+        if removals.of(EntryType::REVOKED).any(|line| line == ALL_SESSIONS) {
+            let open = sessions.page(None, usize::MAX).into_iter();
+            let names = Vec::from_iter(open.map(|(name, ..)| name));
+            sessions.revoke_all(&names).await.map_err(RebuildError::from)?;
+            revocations += names.len();
+        }
         for line in removals.of(EntryType::REVOKED) {
             let Some(revoked) = Revoked::from_line(&format!("{line}\n")) else { continue };
             sessions.revoke(revoked).await.map_err(RebuildError::from)?;
@@ -155,3 +173,4 @@ fn narrowing(team: &Team, entry: TeamEntry) -> Option<(PublicKey, Change)> {
 }
 
 const FILE: &str = "removals-to-repeat";
+const ALL_SESSIONS: &str = "all";

@@ -1,4 +1,4 @@
-//! The policies and peers of a restored node.
+//! The policies, peers, members and sessions of a restored node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn a_removed_permit_stays_removed() {
         lose(node.data());
         // The second restore replaces the result of the first.
         for _ in 0..2 {
-            node.cmtpd(&["restore", path(&backup)]).succeeded();
+            node.cmtpd(&["restore", path(&backup), "--drop-access"]).succeeded();
             assert!(!permit(&node).exists() && node.data().join("policies/default.cedar").exists());
         }
         node.restart();
@@ -42,11 +42,48 @@ fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
     let newer = back_up(&node, &home, "newer");
     stop(&mut node);
     fs::remove_dir_all(node.data()).unwrap();
-    node.cmtpd(&["restore", path(&older)]).succeeded();
+    node.cmtpd(&["restore", path(&older), "--keep-access"]).succeeded();
     node.restart();
     assert!(permit(&node).exists());
     restore(&mut node, &newer);
     assert!(!permit(&node).exists());
+}
+
+#[test]
+fn access_that_may_have_been_removed_returns_only_by_choice() {
+    // [LOG-30]
+    // What is lost, the choice, the member's state, and whether the node has the backup's secrets.
+    for (lost, choice, state, has_secrets) in [
+        ("", "--drop-access", "removed", false),
+        ("", "--keep-access", "active", true),
+        ("journal", "--drop-access", "removed", true),
+    ] {
+        let (mut node, ada, bob) = (Node::start(""), Home::new(), Home::new());
+        node.cmtpd(&["member", "add", "ada", &ada.did, "--group", "editors"]).succeeded();
+        node.cmtpd(&["member", "invite", "carl"]).succeeded();
+        bob.cmtp(["login", &format!("cmtp://{}@{}", node.did, node.address), "--yes"]).succeeded();
+        let token = node.grant(&bob.did, &["--read", "0xS:**"]);
+        let backup = back_up(&node, &ada, "backup");
+        stop(&mut node);
+        let secret = |node: &Node| {
+            let keys = fs::read_to_string(node.data().join("online.keys")).unwrap();
+            keys.lines().find(|line| line.starts_with("secret ")).unwrap().to_owned()
+        };
+        let before = secret(&node);
+        fs::remove_dir_all(node.data().join(lost)).unwrap();
+        fs::create_dir(node.data().join(lost)).unwrap();
+        let error = node.cmtpd(&["restore", path(&backup)]).exited(1).err();
+        assert!(error.contains(choice), "{error}");
+        node.cmtpd(&["restore", path(&backup), choice]).succeeded();
+        node.restart();
+
+        // The invitation would be a second line.
+        assert_eq!(node.cmtpd(&["member", "list", "--json"]).succeeded().json()["state"], state);
+        assert!(!node.cmtpd(&["sessions", "--json"]).succeeded().out().contains(&bob.did));
+        assert_eq!(secret(&node) == before, has_secrets, "{lost} {choice}");
+        let call = bob.cmtp(["call", &node.url("0xS:echo"), "--token", &token]);
+        assert_eq!(call.status.success(), has_secrets, "{call:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,5 +32,7 @@ fn a_backup_has_no_checkpoint_that_is_later_than_its_journal() {
     copy(&fixture.node.data().join("log"), &early.join("log"));
     running.wait_with_output().unwrap().succeeded();
 
-    Node::stopped(&fixture.home.file("restored")).cmtpd(&["restore", path(&backup)]).succeeded();
+    Node::stopped(&fixture.home.file("restored"))
+        .cmtpd(&["restore", path(&backup), "--keep-access"])
+        .succeeded();
 }

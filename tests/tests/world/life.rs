@@ -300,7 +300,7 @@ fn a_start_after_a_restore_says_that_erased_values_are_back() {
     let copy = folder.path().join("copy");
     assert!(node.cmtpd(&["backup", copy.to_str().unwrap()]).status.success());
     let log = Node::start_in(&copy, "", &["env", "RUST_LOG=warn"]).log();
-    assert!(log.contains("values erased and sessions revoked after the backup are back"), "{log}");
+    assert!(log.contains("values erased after the backup are back"), "{log}");
 }
 
 /// Postdates the node's key list, like lists created while the clock was ahead.

@@ -50,16 +50,15 @@ pub(crate) struct Restore {
     /// Directory that `cmtpd backup` made, or the URL of an archive. It is not changed.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
-    /// Keep the backup's API keys even if they may have been removed since.
+    /// Keep the backup's API keys, members and secrets even if they may have been removed since.
     ///
-    /// Without it, a key works only if the old content or the archive still has it. If there is neither,
-    /// the command needs this option or --drop-api-keys. A key that is known to be removed never works,
-    /// and a known change of its groups stays in force.
-    #[arg(long)]
-    keep_api_keys: bool,
-    /// Drop all API keys of the backup if there is neither old content nor an archive.
-    #[arg(long, conflicts_with = "keep_api_keys")]
-    drop_api_keys: bool,
+    /// Without it, they work only if the old content or the archive confirms them. If there is neither,
+    /// the command needs this option or --drop-access. Known removals and changes of groups stay in force.
+    #[arg(long, alias = "keep-api-keys")]
+    keep_access: bool,
+    /// Drop the API keys, block the members and replace the secrets that nothing confirms.
+    #[arg(long, conflicts_with = "keep_access")]
+    drop_access: bool,
     /// Rehearse the restore in an empty directory, while the node may run.
     ///
     /// The result never writes to an archive, and uses no witness, peer or audit stream.
@@ -89,8 +88,8 @@ impl Restore {
 
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let mut options = RestoreOptions::default();
-        options.keeps_api_keys = self.keep_api_keys;
-        options.drops_api_keys = self.drop_api_keys;
+        options.keeps_api_keys = self.keep_access;
+        options.drops_access = self.drop_access;
         options.is_test = self.test;
         options.on_wait = Some(announce_wait);
         match self.backup.to_str().filter(|it| it.starts_with(BucketUrl::SCHEME)) {
@@ -207,7 +206,7 @@ fn later_changes(restored: &Restored) -> Vec<String> {
     lines.push(match restored.knows_removals {
         true => "  later revocations, erasures and removals of members still apply once the node has started, and so do the last peers and policies",
         false if restored.has_archived_removals => "  the archive has the revocations, erasures, removals of members and changes of peers and policies until then; repeat later ones",
-        false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
+        false => "  the replaced data is missing or damaged, so repeat each later erasure, block and change of members, peers, policies or API keys",
     }.to_owned());
     if restored.config.is_some() {
         lines.push("  compare those settings with your own file before the start: they lack later changes, such as a withheld path".to_owned());

@@ -6,7 +6,6 @@ use std::{io, iter};
 
 use cmtp_client::audit::AuditError;
 use cmtp_codec::PublicKey;
-use cmtp_view::value::count;
 
 use crate::cluster::error::ClusterError;
 use crate::node::backup::BackupError;
@@ -39,13 +38,12 @@ pub enum RestoreError {
         "{0} still reports to its archive, and a restored copy would stop it for good; stop it first, or rehearse the restore with --test"
     )]
     Reporting(PublicKey),
-    /// Only the backup is left, and it has this many API keys.
+    /// The operator must choose to keep or to drop the backup's access.
     #[error(
-        "the backup has {}, and no replaced data or archive shows which you have removed since; pass --drop-api-keys, \
-         or pass --keep-api-keys and repeat each removal before you start the node",
-        count(*.0, "API key", "API keys")
+        "no intact data or archive shows which API keys, members and node keys you have removed since the backup; \
+         pass --drop-access to end them all, or pass --keep-access and repeat each removal"
     )]
-    UnconfirmedApiKeys(usize),
+    UnknownRemovals,
     /// A rehearsal would replace a real node.
     #[error("{}: a test must not replace a node's data; pass an empty directory with --data", .0.display())]
     TestOverNode(PathBuf),

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cmtp_client::archive::{ArchiveError, NodeArchive};
-use cmtp_client::audit::{Journal, Next, RecordKeys};
+use cmtp_client::audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
+use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_spec::EntryType;
 
 use crate::clock::{self, Micros};
@@ -24,7 +25,7 @@ use crate::node::repeat::Removals;
 /// The facts that replaced data has about the time since a backup.
 #[derive(Debug, Default)]
 pub(super) struct Removed {
-    entries: Removals,
+    pub(super) entries: Removals,
     keys: Vec<KeysAt>,
     /// The groups according to the backup, the replaced data and the node's last secrets.
     groups: NewestGroups,
@@ -37,7 +38,11 @@ pub(super) struct Removed {
     /// Whether a replaced journal has the backup's last entry, or later policies or peers.
     follows_backup: bool,
     pub(super) access: LaterAccess,
-    /// Whether the replaced data has the whole time since the backup.
+    /// Whether the replaced data is older than the backup, or comes from a restore that lacked removals.
+    pub(super) is_outdated: bool,
+    /// Whether the replaced data has all entries since the backup.
+    pub(super) has_all_entries: bool,
+    /// Whether it also has the API keys.
     pub(super) is_complete: bool,
     /// The time up to which the node's signature shows that the archive has each removal of an API key.
     pub(super) keys_until: Option<u64>,
@@ -92,10 +97,10 @@ impl Removed {
             if !is_member && !is_stale {
                 removed.access.add_files(directory);
             }
-            removed.is_complete = last.is_some()
-                && !is_older
-                && removed.gap.is_none()
-                && restored.iter().all(|it| knows(it.api()));
+            removed.is_outdated = is_older || removed.gap.is_some();
+            removed.has_all_entries = last.is_some() && !removed.is_outdated;
+            removed.is_complete =
+                removed.has_all_entries && restored.iter().all(|it| knows(it.api()));
             keys.into_iter().for_each(|it| removed.add_own(it));
         }
         removed
@@ -250,6 +255,22 @@ impl Removed {
                 Next::End => return Some(last),
                 _ => return None,
             }
+        }
+    }
+}
+
+/// Returns the team of the node in `data`, without its names.
+pub(super) fn read_team(data: &Path) -> Result<Team, AuditError> {
+    let mut journal = Journal::open(&data.join(JOURNAL), RecordKeys::Beside)?.past_damage();
+    let mut team = Team::default();
+    loop {
+        match journal.read()? {
+            Next::Commit(commit) => {
+                commit.pieces.iter().filter_map(TeamEntry::read).for_each(|it| team.apply(&it));
+            }
+            // No node starts on a journal that is broken.
+            Next::End | Next::Broken { .. } => return Ok(team),
+            _ => {}
         }
     }
 }
