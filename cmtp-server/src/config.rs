@@ -71,6 +71,8 @@ use crate::config::journal::{JournalSettings, JournalTable};
 pub(crate) use crate::config::limit_rule::LimitRule;
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
+pub(crate) use crate::config::mcp::SharedEndpoint;
+pub(crate) use crate::config::nats_route::NamedSubjects;
 pub use crate::config::nats_route::NatsRoute;
 pub(crate) use crate::config::paths::DOORS;
 use crate::config::paths::POLICIES;

@@ -218,13 +218,8 @@ impl Routes {
                     return Err(RouteError::NoBus { target });
                 }
                 Destination::Http(http) => {
-                    let opened = HttpService::open(
-                        route,
-                        http,
-                        config.body_max,
-                        keys,
-                        &UpstreamMetrics::default(),
-                    );
+                    let opened =
+                        HttpService::open(route, http, config, keys, &UpstreamMetrics::default());
                     opened.map_err(|error| RouteError::Http { target, error })?;
                 }
                 _ => {}
@@ -320,7 +315,7 @@ impl Routes {
                     let service = Arc::new(nats::Plain::new(
                         bus,
                         route,
-                        config.body_max,
+                        config,
                         &self.metrics.skipped_values,
                     ));
                     self.plain_services.push(Arc::clone(&service));
@@ -335,7 +330,7 @@ impl Routes {
             }
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
-                let service = HttpService::open(route, http, config.body_max, keys, &self.metrics);
+                let service = HttpService::open(route, http, config, keys, &self.metrics);
                 let service = Arc::new(service.map_err(invalid)?);
                 service.start_checks();
                 self.upstreams.push(Arc::clone(&service));

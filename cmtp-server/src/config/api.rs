@@ -116,17 +116,20 @@ pub(crate) enum IdempotencyKey {
     /// It passes for the HTTPS listener's callers, whom the API tells apart, and is rewritten for others.
     #[serde(skip)]
     PassForListener,
+    /// A request with the header is rejected until the operator chooses one of the other settings.
+    #[serde(skip)]
+    Unchosen,
     /// The node makes a caller's key their own. With `true`, a write without a key gets one.
     #[serde(untagged)]
     Rewrite(bool),
 }
 
 impl IdempotencyKey {
-    /// Returns the handling for an entry without this setting. A change of it would let a retry
-    /// across an upgrade run twice.
+    /// Returns the handling for an entry without this setting. A change between passing and rewriting would
+    /// let a retry across an upgrade run twice.
     fn default_of(entry: &RouteEntry) -> Self {
         match (entry.external, entry.auth) {
-            (Some(true), _) => Self::Pass,
+            (Some(true), _) => Self::Unchosen,
             (_, Some(Authenticator::Api)) => Self::PassForListener,
             _ => Self::Rewrite(false),
         }
@@ -563,7 +566,7 @@ mod tests {
                     reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]\n\
                     client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = true\n\
                     withhold-request = [\"/A*\"]\nwithhold-response = [\"/b\"]\n\
-                    journal-body-max = 9\nvalues = [\"/a\"]\namounts = [\"/b\"]\ndecimals = 2\nduplex = false\nstore-max = \"all\"\nupload-max = 7\nidle-ms = 8\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
+                    journal-body-max = 9\nvalues = [\"/a\"]\namounts = [\"/b\"]\ndecimals = 2\nduplex = false\nstore-max = \"all\"\nupload-max = 7\nidle-ms = 8\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\ndrop-trailers = true\nsticky = true";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);

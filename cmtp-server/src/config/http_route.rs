@@ -302,6 +302,7 @@ pub(super) fn first_misplaced_key(entry: &RouteEntry, to: &Destination) -> Optio
         ("health", entry.health.is_some()),
         ("http2", entry.http2.is_some()),
         ("keepalive", entry.keepalive.is_some()),
+        ("drop-trailers", entry.drop_trailers.is_some()),
         ("sticky", entry.sticky.is_some()),
         ("tls", entry.tls.is_some()),
         ("methods", entry.methods.is_some()),

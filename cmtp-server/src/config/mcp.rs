@@ -62,7 +62,36 @@ pub(super) fn query(entry: &RouteEntry) -> Result<Option<String>, HttpRouteError
     Ok(Some(query.to_owned()))
 }
 
+/// The endpoint of an MCP route, at a server that another route has too.
+pub(crate) struct SharedEndpoint {
+    /// The MCP route.
+    pub(crate) api: ApiName,
+    /// The path at the server, in lower case and without a final `/`.
+    pub(crate) path: String,
+    /// The other route's prefix that leads to the server, or `None` for its `to`.
+    pub(crate) prefix: Option<usize>,
+}
+
 impl Config {
+    /// [MCP-24] Returns the endpoints of the other MCP routes at the servers of `own`.
+    pub(crate) fn endpoints_behind(&self, own: &HttpRoute) -> Vec<SharedEndpoint> {
+        let mut all = Vec::new();
+        for (http, api) in self.routes.iter().filter_map(http_api_of) {
+            let Some(path) = full_endpoint(http).filter(|_| own.api() != Some(&api.name)) else {
+                continue;
+            };
+            let path = path.trim_end_matches('/').to_ascii_lowercase();
+            let is_shared = |it: &HttpServer| http.services[0].iter().any(|its| is_same(it, its));
+            for (index, servers) in own.services.iter().enumerate() {
+                if servers.iter().any(is_shared) {
+                    let prefix = index.checked_sub(1);
+                    all.push(SharedEndpoint { api: api.name.clone(), path: path.clone(), prefix });
+                }
+            }
+        }
+        all
+    }
+
     /// Returns the name and the endpoint of each API that has `mcp`.
     pub fn mcp_endpoints(&self) -> Vec<(&ApiName, &McpEndpoint)> {
         let apis = self.routes.iter().filter_map(http_api_of);
@@ -94,8 +123,8 @@ impl Config {
                     && http.services[0].iter().any(is_shared)
                 {
                     remarks.push(format!(
-                        "the route {} has the same upstream as the MCP API {}, so its callers may reach tools \
-                         that the policies of that API deny",
+                        "the route {} has the same upstream as the MCP API {}, and passes all paths but its endpoint; \
+                         check that the server runs no tools at another path",
                         route.target, api.name
                     ));
                 }

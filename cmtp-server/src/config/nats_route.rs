@@ -65,7 +65,37 @@ impl NatsRoute {
     }
 }
 
+/// The subjects that a route names.
+pub(crate) struct NamedSubjects {
+    /// One subject, or the prefix of an API.
+    subject: String,
+    is_prefix: bool,
+}
+
+impl NamedSubjects {
+    fn of(route: &RouteConfig) -> Option<Self> {
+        Some(Self { subject: route.subject()?.to_owned(), is_prefix: route.api().is_some() })
+    }
+
+    pub(crate) fn has(&self, subject: &str) -> bool {
+        let rest = subject.strip_prefix(&self.subject);
+        rest.is_some_and(|it| it.is_empty() || self.is_prefix && it.starts_with('.'))
+    }
+}
+
 impl Config {
+    /// [NAT-42] Returns the subjects that `route` could reach, and that another route names more narrowly.
+    pub(crate) fn subjects_of_others(&self, route: &RouteConfig) -> Vec<NamedSubjects> {
+        let own = NamedSubjects::of(route);
+        let is_narrower = |other: &NamedSubjects| match &own {
+            Some(own) if own.subject == other.subject => own.is_prefix && !other.is_prefix,
+            Some(own) => own.has(&other.subject),
+            // The route derives its subjects from the targets.
+            None => other.subject.starts_with(binding::SUBJECT_PREFIX),
+        };
+        self.routes.iter().filter_map(NamedSubjects::of).filter(is_narrower).collect()
+    }
+
     /// [NAT-30] Rejects an API through which callers could publish to the node's own subjects.
     pub(super) fn check_nats_prefixes(&self) -> Result<(), ConfigError> {
         let inbox = match &self.bus {

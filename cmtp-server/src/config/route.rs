@@ -299,6 +299,7 @@ pub(super) struct RouteEntry {
     pub(super) http2: Option<bool>,
     pub(super) keepalive: Option<bool>,
     pub(super) sticky: Option<bool>,
+    pub(super) drop_trailers: Option<bool>,
     pub(super) tls: Option<TlsSettings>,
     pub(super) limit: Option<Vec<LimitRule>>,
 }
@@ -354,6 +355,7 @@ impl RouteEntry {
             http2: None,
             keepalive: None,
             sticky: None,
+            drop_trailers: None,
             tls: None,
             limit: None,
         }

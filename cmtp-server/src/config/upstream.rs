@@ -80,6 +80,8 @@ pub(crate) struct UpstreamSettings {
     pub(crate) keepalive: Option<bool>,
     /// Whether a caller always gets the same upstream.
     pub(crate) is_sticky: bool,
+    /// Whether a success passes although it has trailers that cannot.
+    pub(crate) drops_trailers: bool,
     pub(crate) tls: TlsSettings,
 }
 
@@ -102,6 +104,7 @@ impl UpstreamSettings {
             is_http2: entry.http2.unwrap_or(false),
             keepalive: entry.keepalive,
             is_sticky: entry.sticky.unwrap_or(false),
+            drops_trailers: entry.drop_trailers.unwrap_or(false),
             tls: entry.tls.clone().unwrap_or_default().checked()?,
         })
     }
@@ -111,6 +114,7 @@ impl UpstreamSettings {
         entry.http2 = self.is_http2.then_some(true);
         entry.keepalive = self.keepalive;
         entry.sticky = self.is_sticky.then_some(true);
+        entry.drop_trailers = self.drops_trailers.then_some(true);
         entry.tls = Some(self.tls.clone()).filter(|it| *it != TlsSettings::default());
     }
 }

@@ -1,6 +1,7 @@
 //! [MCP-14] The creators of MCP tasks, in the journal and in a fleet's archive.
 //!
-//! A task and its creator are MACs, because these entries are never erased.
+//! A task and its creator are MACs, because these entries are never erased. A fleet also keeps its
+//! reservations of request IDs there.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -30,6 +31,18 @@ struct Shared {
     bucket: Bucket,
     /// Failed uploads are repeated one at a time, in their order.
     retries: Mutex<()>,
+}
+
+/// [MCP-23] A name that no other node of the fleet can reserve. It stays reserved if this is dropped.
+pub(crate) struct Reservation {
+    shared: Arc<Shared>,
+    name: String,
+}
+
+/// The reason that a name was not reserved.
+pub(crate) enum NotReserved {
+    Taken,
+    Storage(io::Error),
 }
 
 impl TaskCreators {
@@ -69,6 +82,30 @@ impl TaskCreators {
             return shared;
         }
         self.index.get(&row_key(&task.0))?.map_or(shared, |row| Ok(creator(&row.value)))
+    }
+
+    /// Reserves `name` among the nodes of a fleet. Returns `None` outside a fleet.
+    pub(crate) async fn reserve(&self, name: Digest) -> Result<Option<Reservation>, NotReserved> {
+        let Some(shared) = self.shared.get() else { return Ok(None) };
+        let name = HEXLOWER.encode(&name.0);
+        let reservation = Reservation { shared: Arc::clone(shared), name: name.clone() };
+        let create = move |bucket: Bucket| match bucket.replace(&name, vec![0; 32], None) {
+            Err(ArchiveError::Conflict { .. }) => Ok(false),
+            written => written.map(|_tag| true),
+        };
+        match shared.request(create).await {
+            Ok(true) => Ok(Some(reservation)),
+            Ok(false) => Err(NotReserved::Taken),
+            Err(error) => Err(NotReserved::Storage(error)),
+        }
+    }
+}
+
+impl Reservation {
+    /// Frees the name, unless the storage fails.
+    pub(crate) async fn release(self) {
+        let Self { shared, name } = self;
+        let _stays_reserved = shared.request(move |bucket| bucket.delete([name])).await;
     }
 }
 

@@ -9,7 +9,7 @@ use cmtp_codec::http::{ApiPath, Headers, check_repeats};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Digest, Field, Fqmn, Layer};
 use cmtp_policy::Readings;
-use cmtp_spec::{FieldIndex, Status, binding};
+use cmtp_spec::{FieldIndex, Status, binding, remedies};
 use data_encoding::HEXLOWER;
 use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 
@@ -130,6 +130,12 @@ impl Api {
         if let Some(user) = request.door_user {
             headers.insert(USER, value(user)?);
         }
+        // [HTP-21] The provider would give one user the stored response of another.
+        if self.settings.idempotency_key == IdempotencyKey::Unchosen
+            && headers.contains_key(IDEMPOTENCY_KEY)
+        {
+            return Err(bad(SHARED_KEYS).with_remedy(remedies::ASK_OPERATOR));
+        }
         if let Some(key) = self.own_idempotency_key(headers.get(IDEMPOTENCY_KEY), request) {
             headers.insert(IDEMPOTENCY_KEY, value(&key)?);
         }
@@ -227,6 +233,8 @@ fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
     if matches!(key, [b'"', .., b'"']) { format!("\"{uuid}\"") } else { uuid.to_string() }
 }
 
+const SHARED_KEYS: &str = "the provider would share your Idempotency-Key with this route's other users; \
+                           the node's operator must set idempotency-key = false, or \"pass\" if they trust each other";
 const USER: HeaderName = HeaderName::from_static(binding::USER_HEADER);
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 

@@ -48,7 +48,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 pub(crate) use self::metrics::UpstreamMetrics;
 use crate::access::listener_policy::ListenerPolicy;
-use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
+use crate::config::{ApiSettings, Config, HttpRoute, HttpRouteError, RouteConfig, SharedEndpoint};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::service::Call;
@@ -81,6 +81,8 @@ pub(crate) struct HttpService {
     api: Option<ApiMapper>,
     /// Set for an MCP route.
     sessions: Option<SessionKey>,
+    /// The endpoints of other MCP routes at this route's servers.
+    other_endpoints: Vec<SharedEndpoint>,
     duplex: DuplexRoute,
     services: Services,
     /// Headers with the service's own credentials.
@@ -179,11 +181,12 @@ impl HttpService {
     pub(crate) fn open(
         route: &RouteConfig,
         http: &HttpRoute,
-        body_max: u64,
+        config: &Config,
         keys: &NodeKeys,
         metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
         let node = keys.public();
+        let body_max = config.body_max;
         let secrets = http.secrets()?;
         let credentials = secrets.send.into_iter().filter_map(|(name, value)| {
             // Name and value were validated when they were read.
@@ -214,7 +217,8 @@ impl HttpService {
                 .api
                 .as_ref()
                 .filter(|api| api.mcp.is_some())
-                .map(|api| SessionKey::new(keys, &api.name)),
+                .map(|api| SessionKey::new(keys, &api.name, config.fleet.is_some())),
+            other_endpoints: config.endpoints_behind(http),
             credentials,
             duplex: DuplexRoute {
                 is_signed: signer.is_some(),
@@ -227,6 +231,7 @@ impl HttpService {
                 path: http.path.clone(),
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
+                drops_trailers: http.upstreams.drops_trailers,
                 is_external,
                 sent,
                 api: api.as_ref().map(|mapper| Arc::clone(&mapper.api)),
@@ -298,6 +303,12 @@ impl HttpService {
         let body = CallBody::Whole(data);
         let Mapped { line, readings, grpc, mut body_rule, prefix } =
             self.map(ApiCall { target, origin, body }, &mut headers)?;
+        if !matches!(body_rule, Some(BodyRule::Mcp(_))) {
+            for endpoint in self.other_endpoints.iter().filter(|it| it.prefix == prefix) {
+                let base = self.api.as_ref().map_or("", |it| it.base_path.as_str());
+                mcp::check_outside(endpoint, &format!("{base}{}", line.path))?;
+            }
+        }
         let connections = self.services.of(prefix);
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;

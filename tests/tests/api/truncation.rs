@@ -32,6 +32,39 @@ fn a_cut_stream_resets_an_http_10_connection() {
     }
 }
 
+#[test]
+fn a_message_that_would_lose_a_trailer_fails() {
+    // [HTP-54]
+    for (keys, passes_all) in [("", false), ("drop-trailers = true", true)] {
+        let scene = Scene::new(&format!("{SHOP}{keys}"));
+        let door = scene.door(&[]);
+        for (trailer, is_harmless) in [
+            ("x-stream-error: failed", false),
+            ("x-stream-error:", true),
+            ("server-timing: a", true),
+        ] {
+            for (line, kind) in [
+                ("GET /a", "text/plain"),
+                ("POST /a", "text/plain"),
+                ("GET /a", "text/event-stream"),
+            ] {
+                let sent = Call::new(line).header(HOLD, "1").send(&door.address).unwrap();
+                let mut upstream = scene.upstream.held();
+                let head = format!("HTTP/1.1 200 OK\r\ncontent-type: {kind}\r\nconnection: close");
+                let rest = format!("transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n{trailer}");
+                upstream.0.write_all(format!("{head}\r\n{rest}\r\n\r\n").as_bytes()).unwrap();
+                let response = sent.response().and_then(|it| it.finish());
+                let is_success = response.is_ok_and(|it| it.status() == 200);
+                assert_eq!(is_success, passes_all || is_harmless, "{keys} {trailer} {line} {kind}");
+            }
+        }
+        scene.upstream.take();
+        let mut call = Call::new("POST /a").header("transfer-encoding", "chunked");
+        call.0.body = b"1\r\na\r\n0\r\nx-checksum: 1\r\n\r\n".to_vec();
+        scene.rejects(&door, &call, 400);
+    }
+}
+
 #[tokio::test]
 async fn a_stream_that_outgrows_its_proof_keeps_the_signed_start() {
     let scene = Scene::new(SHOP);

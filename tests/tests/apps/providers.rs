@@ -27,7 +27,7 @@ impl Provider {
         fs::write(&plain, PROVIDER_KEY).unwrap();
         let config = format!(
             "[[route]]\napi = \"{name}\"\nto = \"http://127.0.0.1:{}\"\npublic = [\"localhost\"]\n\
-             external = true\n\
+             external = true\nidempotency-key = \"pass\"\n\
              send = {{ authorization = {{ file = {bearer:?} }}, x-api-key = {{ file = {plain:?} }} }}\n\
              [https]\nlisten = \"127.0.0.1:{port}\"\n",
             mock.port()

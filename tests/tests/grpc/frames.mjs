@@ -23,7 +23,7 @@ server.on("stream", async (stream, headers) => {
   if (method === "Many") {
     for (let count = 0; count < 300_000; count++) await new Promise((done) => stream.write(Buffer.alloc(5), done));
   }
-  stream.write(Buffer.alloc(5));
+  stream.write(Buffer.alloc(method === "Large" ? 600_000 : 5));
   if (method.startsWith("Late")) await setTimeout(200);
   if (method === "LateReset") return stream.destroy(new Error("reset"));
   stream.end();

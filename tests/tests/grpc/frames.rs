@@ -34,8 +34,10 @@ async fn only_a_response_that_ends_with_status_0_is_committed() {
     let server = Service::start(&mut script("frames.mjs"));
     // The second upstream gets a request that the first has refused.
     let url = format!("\"http://127.0.0.1:{}\"", server.port());
-    let scene =
-        Scene::with_upstreams(&format!("[{url}, {}]", url.replace("127.0.0.1", "localhost")), "");
+    let scene = Scene::with_upstreams(
+        &format!("[{url}, {}]", url.replace("127.0.0.1", "localhost")),
+        "drop-trailers = true",
+    );
     for (method, code, status, effect) in [
         ("Good", "0", 200, None),
         ("RefusedOnce", "0", 200, None),
@@ -65,8 +67,8 @@ fn a_secret_trailer_passes_but_is_not_stored() {
     let server = Service::start(&mut script("frames.mjs"));
     let scene = Scene::new(server.port(), "");
     let headers = call(&scene, "Good", &[]);
-    // A response that is slow to complete becomes a stream, which can only name the trailer.
-    let is_whole = |headers: &String| value(headers, "cmtp-dropped") != "x-token";
+    // A response that is slow to complete becomes a stream, which cannot have the trailer.
+    let is_whole = |headers: &String| value(headers, "grpc-status") == "0";
     let headers = [headers]
         .into_iter()
         .chain((0..20).map(|_| call(&scene, "Good", &[])))
@@ -84,6 +86,35 @@ fn a_secret_trailer_passes_but_is_not_stored() {
 }
 
 #[test]
+fn a_stream_that_would_lose_a_secret_trailer_fails() {
+    // [HTP-54]
+    let server = Service::start(&mut script("frames.mjs"));
+    for (keys, expected) in [
+        ("", ["2", "", ""]),
+        ("not-secret = ['x-token']", ["0", "secret", ""]),
+        ("drop-trailers = true", ["0", "", "x-token"]),
+    ] {
+        let headers = call(&Scene::new(server.port(), keys), "Large", &[]);
+        let names = ["grpc-status", "x-token", "cmtp-dropped"];
+        assert_eq!(names.map(|name| value(&headers, name)), expected, "{keys}: {headers}");
+    }
+}
+
+#[test]
+fn a_request_with_trailers_is_rejected() {
+    // [HTP-54]
+    let scene = Scene::new(reserve_port(), "");
+    let client = r#"
+        const session = require("node:http2").connect(process.argv[1]);
+        const stream = session.request({ ":method": "POST" }, { waitForTrailers: true });
+        stream.on("wantTrailers", () => stream.sendTrailers({ "x-checksum": "1" }));
+        stream.on("close", () => session.close()).end("a").pipe(process.stdout);
+    "#;
+    let printed = stdout_of(Command::new("node").args(["-e", client, &scene.door.url("/")]));
+    assert!(printed.contains("trailers cannot pass"), "{printed}");
+}
+
+#[test]
 fn curl_gets_a_rejection_that_is_ready_before_its_body_arrives() {
     let scene = Scene::new(reserve_port(), "");
     let mut slow = Command::new("strace");
@@ -98,7 +129,7 @@ fn curl_gets_a_rejection_that_is_ready_before_its_body_arrives() {
 fn only_a_real_health_check_is_a_read() {
     // [HTP-25]
     let server = Service::start(&mut script("frames.mjs"));
-    let scene = Scene::new(server.port(), "");
+    let scene = Scene::new(server.port(), "drop-trailers = true");
     let mut read_only = scene.home.command();
     let token = scene.node.grant(&scene.home.did, &["--read", "0xS:**"]);
     let door = ApiDoor::spawn(read_only.args([
@@ -125,7 +156,7 @@ fn only_a_real_health_check_is_a_read() {
 #[ignore = "it sends a million frames: tests/run shared-door"]
 fn stalled_calls_with_short_messages_leave_their_connections_open() {
     let server = Service::start(&mut script("frames.mjs"));
-    let scene = Scene::new(server.port(), "");
+    let scene = Scene::new(server.port(), "drop-trailers = true");
     let printed = stdout_of(script("short_frames.mjs").arg(scene.door.port().to_string()));
     assert_eq!(printed.trim(), "1500005 0");
 }

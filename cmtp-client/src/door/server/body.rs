@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{iter, mem};
 
-use axum::body::{Body, BodyDataStream, HttpBody};
+use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::limits;
 use futures::stream::{self, BoxStream, StreamExt};
+use http_body_util::BodyStream;
+use hyper::body::Frame;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::door::memory::{Charge, Memory};
@@ -18,7 +20,7 @@ use crate::door::problem::Problem;
 
 /// A request body that is read into memory, because an origin is signed as a whole.
 pub(in crate::door) struct BodyReader {
-    parts: BodyDataStream,
+    parts: BodyStream<Body>,
     length: Option<u64>,
     read: BytesMut,
     /// The part after `read`, until it fits.
@@ -50,7 +52,7 @@ impl BodyReader {
     pub(in crate::door) fn new(body: Body) -> Self {
         let length = body.size_hint().exact();
         let (read, pending) = Default::default();
-        Self { parts: body.into_data_stream(), length, read, pending, charge: None }
+        Self { parts: BodyStream::new(body), length, read, pending, charge: None }
     }
 
     /// Reads up to `max` bytes. `patience` gets the bytes so far, and returns the time at which to stop
@@ -76,7 +78,7 @@ impl BodyReader {
                 None => next.await,
             };
             let Some(part) = part.map_err(Unread::Open)? else { return Ok(()) };
-            self.pending = part.map_err(|error| Unread::Broken(unreadable(&error)))?;
+            self.pending = data_of(part).map_err(Unread::Broken)?;
             let length = self.read.len() + self.pending.len();
             if length as u64 > max {
                 return Err(too_large(max));
@@ -110,9 +112,18 @@ impl BodyReader {
             Some(charge) => charge.attach(self.read.freeze()),
             None => Bytes::new(),
         };
-        let rest = self.parts.map(|part| part.map_err(|error| unreadable(&error)));
+        let rest = self.parts.map(data_of);
         stream::iter([read, self.pending]).map(Ok).chain(rest).boxed()
     }
+}
+
+/// [HTP-54] Returns the bytes of a frame. The API would not get a trailer, such as a checksum that it must verify.
+fn data_of(frame: Result<Frame<Bytes>, axum::Error>) -> Result<Bytes, Problem> {
+    let frame = frame.map_err(|error| unreadable(&error))?;
+    if frame.trailers_ref().is_some_and(|it| !it.is_empty()) {
+        return Err(Problem::bad_request("a request's trailers cannot pass; send them as headers"));
+    }
+    Ok(frame.into_data().unwrap_or_default())
 }
 
 fn too_large(max: u64) -> Unread {

@@ -28,7 +28,7 @@ use crate::upstream::http::services::Services;
 pub(super) struct ApiMapper {
     pub(super) api: Arc<Api>,
     /// The path in the route's URL, without a final `/`.
-    base_path: String,
+    pub(super) base_path: String,
     /// The accepted methods, or none if all are accepted.
     methods: Vec<String>,
     /// Whether all upstreams are on this machine.

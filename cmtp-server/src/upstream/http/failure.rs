@@ -41,6 +41,10 @@ pub(super) enum HttpFailure {
     TransferCoding,
     /// The body of a successful response has a credential that the route sends.
     Echo,
+    /// A successful response outside gRPC has a trailer that may change its meaning.
+    Trailer,
+    /// A successful gRPC stream has a secret trailer.
+    SecretTrailer,
     /// The service responded with this status, and stopped reading before an upload's end.
     EarlySuccess(StatusCode),
 }
@@ -110,6 +114,14 @@ impl HttpFailure {
             )),
             Self::Echo => unusable(
                 "the service's response has the route's credential, which no caller may get",
+            ),
+            Self::Trailer => unusable(
+                "the response ends with a trailer, which cannot pass and may report an error; \
+                 the node's log names it, and a route with drop-trailers = true ignores it",
+            ),
+            Self::SecretTrailer => unusable(
+                "the stream ends with a trailer whose name looks secret, which cannot pass; \
+                 the node's log names it: list it under the route's not-secret, or set drop-trailers = true",
             ),
             Self::InvalidStatus => unusable("the service's status is not a valid HTTP status"),
         }

@@ -11,12 +11,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cmtp_codec::Digest;
-use cmtp_codec::http::{McpCall, McpEndpoint, McpError, McpHead, with_hyphens};
+use cmtp_codec::http::{ApiPath, McpCall, McpEndpoint, McpError, McpHead, with_hyphens};
 use cmtp_spec::remedies;
 use hyper::Method;
 use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
 
+use crate::config::SharedEndpoint;
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::service::plan::BodyCheck;
@@ -166,7 +167,7 @@ impl InSession {
             }
         }
         if let Some((session, id)) = self.session.zip(call.id()) {
-            self.turn = Some(Turn::wait(session, id).await?);
+            self.turn = Some(Turn::wait(session, id, table).await?);
         }
         Ok(())
     }
@@ -207,6 +208,22 @@ pub(super) fn check_no_session(headers: &HeaderMap) -> Result<(), Refusal> {
     let is_of_stream = |name: &str| [SESSION, LAST_EVENT].contains(&&*with_hyphens(name));
     if headers.keys().any(|it| is_of_stream(it.as_str())) {
         return Err(bad("only the MCP endpoint takes mcp-session-id and last-event-id"));
+    }
+    Ok(())
+}
+
+/// [MCP-24] Rejects a request whose `path` at the server may be another route's `endpoint`, or lie below it.
+pub(super) fn check_outside(endpoint: &SharedEndpoint, path: &str) -> Result<(), Refusal> {
+    let SharedEndpoint { api, path: own, .. } = endpoint;
+    let parse = |text| ApiPath::parse(text).map_err(|error| bad(error.to_string()));
+    let root = parse(if own.is_empty() { "/" } else { own.as_str() })?.target(api, false);
+    let path = parse(path)?;
+    let mut readings = path.readings(api, false);
+    readings.extend(path.folded_readings(api, false));
+    let mut rests = readings.iter().filter_map(|it| it.target().strip_prefix(root.target()));
+    if rests.any(|rest| rest.is_empty() || rest.starts_with(':')) {
+        let detail = format!("this path is the MCP endpoint of the API {api}; call that API");
+        return Err(Refusal::not_found(detail).without_effect());
     }
     Ok(())
 }

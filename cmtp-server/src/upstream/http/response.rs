@@ -36,6 +36,7 @@ pub(super) struct ResponseReader {
     pub(super) path: String,
     pub(super) body_max: u64,
     pub(super) refusals_have_no_effect: bool,
+    pub(super) drops_trailers: bool,
     /// Whether the service is another party's API.
     pub(super) is_external: bool,
     /// The credentials that the service gets.
@@ -114,6 +115,12 @@ impl ResponseReader {
             let last = if is_trailers_only { &head.headers } else { &*trailers };
             error = error.or_else(|| grpc::error_in(last));
         }
+        if let (Ok(ResponseBody::Complete { trailers, .. }), None) = (&body, &error)
+            && !request.is_grpc
+            && !self.drops_trailers
+        {
+            check_none_lost(trailers, is_essential, HttpFailure::Trailer).map_err(failed)?;
+        }
         if let (Some(api), Ok(body), false) = (&self.api, &body, request.is_grpc) {
             let whole = match body {
                 ResponseBody::Complete { data, .. } => Some(&data[..]),
@@ -124,6 +131,7 @@ impl ResponseReader {
         let Headers { mut fields, secrets, .. } = headers;
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
         let reply = Reply { fields, ..Reply::empty(status) };
+        let drops_trailers = self.drops_trailers;
         let reply = match (body, error) {
             (Ok(ResponseBody::Complete { data, .. }), Some(error)) => {
                 Err(self.refusal(error, &head, reply.fields, Ok(data), request)?)
@@ -148,12 +156,22 @@ impl ResponseReader {
                 let end = move |trailers: &HeaderMap| {
                     let mut trailers = trailers.clone();
                     sent.remove_from(&mut trailers);
+                    if !drops_trailers && grpc::error_in(&trailers).is_none() {
+                        let is_lost = |name: &str| filter.is_secret(name);
+                        check_none_lost(&trailers, is_lost, HttpFailure::SecretTrailer)
+                            .map_err(|it| it.refusal(false))?;
+                    }
                     grpc::end_stream(&filter, &trailers, sender)
                 };
                 Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
             }
             (Ok(ResponseBody::Stream(received, reader)), _) => {
-                Ok(Reply { segments: Some(reader.into_segments(received, |_| Ok(()))), ..reply })
+                let end = move |trailers: &HeaderMap| {
+                    let is_lost = |name: &str| !drops_trailers && is_essential(name);
+                    check_none_lost(trailers, is_lost, HttpFailure::Trailer)
+                        .map_err(|it| it.refusal(false))
+                };
+                Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
             }
         };
         extras.secrets = secrets;
@@ -261,6 +279,23 @@ impl RequestInfo<'_> {
         let latest = self.deadline.checked_sub(STREAM_SOON).unwrap_or(self.deadline);
         Some(latest.min(Instant::now() + wait))
     }
+}
+
+/// [HTP-54] Fails if a success would lose a trailer. Only the log names it, because an error's text is public.
+fn check_none_lost(
+    trailers: &HeaderMap,
+    is_lost: impl Fn(&str) -> bool,
+    failure: HttpFailure,
+) -> Result<(), HttpFailure> {
+    let lost = trailers.iter().find(|(name, value)| !value.is_empty() && is_lost(name.as_str()));
+    let Some((trailer, _)) = lost else { return Ok(()) };
+    tracing::warn!(%trailer, "a call has failed, because a trailer of its response cannot pass");
+    Err(failure)
+}
+
+/// Returns whether a trailer may say more than the time or a checksum of its response.
+fn is_essential(name: &str) -> bool {
+    !["content-digest", "content-md5", "digest", "repr-digest", "server-timing"].contains(&name)
 }
 
 fn has_type(headers: &HeaderMap, wanted: &str) -> bool {

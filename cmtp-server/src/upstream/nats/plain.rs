@@ -17,7 +17,7 @@ use hyper::header::HeaderMap;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
-use crate::config::{ApiSettings, Destination, RouteConfig, api_of};
+use crate::config::{ApiSettings, Config, Destination, NamedSubjects, RouteConfig, api_of};
 use crate::refusal::{Refusal, headers_too_large};
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
@@ -47,6 +47,8 @@ pub(crate) struct Plain {
     subject: Option<String>,
     /// Set for an API route.
     api: Option<NatsApi>,
+    /// The subjects that belong to other routes.
+    of_others: Vec<NamedSubjects>,
     headers: NatsHeaders,
     /// Whether the node signs the caller headers.
     signs: bool,
@@ -70,7 +72,7 @@ impl Plain {
     pub(crate) fn new(
         bus: &Bus,
         route: &RouteConfig,
-        body_max: u64,
+        config: &Config,
         skipped: &SkippedValues,
     ) -> Self {
         Self {
@@ -79,10 +81,11 @@ impl Plain {
             api: api_of(route)
                 .zip(route.subject())
                 .map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
+            of_others: config.subjects_of_others(route),
             headers: NatsHeaders::new(route),
             signs: route.signs,
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
-            body_max,
+            body_max: config.body_max,
         }
     }
 
@@ -126,6 +129,11 @@ impl Planner for Arc<Plain> {
                 (subject, Handling { dispatch, has_secret_fields, ..Handling::default() })
             }
         };
+        // [NAT-42] A caller could otherwise evade the other route's policies and withheld paths.
+        if self.of_others.iter().any(|it| it.has(&subject)) {
+            let detail = format!("the subject {subject} belongs to another route; call that route");
+            return Err(Refusal::not_found(detail).without_effect());
+        }
         let work = NatsRequest {
             service: self,
             subject,

@@ -103,7 +103,7 @@ fn an_sdk_sends_the_nodes_key_in_the_header_of_its_provider() {
 #[test]
 fn the_provider_learns_nothing_about_the_caller() {
     // [HTP-47]
-    let public = Public::hosted("external = true");
+    let public = Public::hosted("external = true\nidempotency-key = \"pass\"");
     public.scene.add_policy(r#"permit (principal, action, resource in Fqmn::"0xS:shop");"#);
     let own = public.scene.door(&[]);
     let kept =

@@ -43,7 +43,10 @@ impl Body for RequestBody {
         if let Some(reading) = this.reading.take() {
             reading.cancel();
         }
-        let Some(data) = ready!(this.frames.poll_next(context)?) else { return Poll::Ready(None) };
+        let Some(data) = ready!(this.frames.poll_next(context)?) else {
+            let trailers = ready!(this.frames.poll_trailers(context))?;
+            return Poll::Ready(trailers.map(|it| Ok(Frame::trailers(it))));
+        };
         this.remaining = this.remaining.map(|it| it.saturating_sub(data.len() as u64));
         Poll::Ready(Some(Ok(Frame::data(data))))
     }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
+use hyper::HeaderMap;
 use parking_lot::Mutex;
 
 use crate::door::server::pacing::SHORT_FRAME;
@@ -45,6 +46,14 @@ impl Frames {
             false => std::mem::take(&mut unread.joined).freeze(),
         };
         Poll::Ready(Some(unread.stream.flow_control().release_capacity(data.len()).map(|()| data)))
+    }
+
+    /// Returns the trailers, once [`Self::poll_next`] has returned `None`.
+    pub(super) fn poll_trailers(
+        &self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
+        self.0.lock().stream.poll_trailers(context)
     }
 
     pub(super) fn is_end_stream(&self) -> bool {

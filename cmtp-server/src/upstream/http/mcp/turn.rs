@@ -1,10 +1,13 @@
 //! The requests of an MCP session that have the same `id` take turns.
 //!
 //! Servers route a response by its `id` alone. A caller could otherwise get one tool's result into the
-//! proof of another tool's call.
+//! proof of another tool's call. The table of turns is in memory, so a session is valid only for one
+//! [`generation`] of it. The nodes of a fleet share their sessions, and also reserve each turn in the archive.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
@@ -13,10 +16,12 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::refusal::Refusal;
 use crate::service::Reply;
+use crate::storage::task_creators::{NotReserved, Reservation, TaskCreators};
 use crate::upstream::http::mcp::has_events;
 
 /// The right to send a request with one `id`. If it is dropped early, the server may still respond to that.
@@ -25,6 +30,8 @@ pub(super) struct Turn {
     /// The result of [`normalized`].
     id: String,
     is_answered: bool,
+    /// Set in a fleet.
+    reservation: Option<Reservation>,
 }
 
 enum Holder {
@@ -36,7 +43,26 @@ enum Holder {
 
 impl Turn {
     /// [MCP-12] Waits until `session` has no other request with `id`, which is JSON text.
-    pub(super) async fn wait(session: Digest, id: &str) -> Result<Self, Refusal> {
+    pub(super) async fn wait(
+        session: Digest,
+        id: &str,
+        table: &TaskCreators,
+    ) -> Result<Self, Refusal> {
+        let mut turn = Self::wait_in_node(session, id).await?;
+        // [MCP-23]
+        turn.reservation = table.reserve(turn.key).await.map_err(|cause| match cause {
+            NotReserved::Taken => Refusal::not_found(UNANSWERED).without_effect(),
+            NotReserved::Storage(error) => {
+                tracing::warn!(%error, "cannot reserve the id of an MCP request in the archive");
+                Refusal::unavailable(NO_STORAGE).without_effect().after(1)
+            }
+        })?;
+        turn.is_answered = false;
+        Ok(turn)
+    }
+
+    /// Returns a turn whose ID is free again if it is dropped.
+    async fn wait_in_node(session: Digest, id: &str) -> Result<Self, Refusal> {
         let id = normalized(id);
         let key = Digest::of(&[&session.0, id.as_bytes()].concat());
         loop {
@@ -50,7 +76,7 @@ impl Turn {
                     _ => {
                         make_room(&mut holders);
                         holders.insert(key, Holder::Running(CancellationToken::new()));
-                        return Ok(Self { key, id, is_answered: false });
+                        return Ok(Self { key, id, is_answered: true, reservation: None });
                     }
                 }
             };
@@ -127,14 +153,35 @@ impl EventTail {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut holders = HOLDERS.lock();
-        let own = match self.is_answered {
-            true => holders.remove(&self.key),
-            false => holders.insert(self.key, Holder::Abandoned(Instant::now() + ABANDONED_FOR)),
-        };
-        if let Some(Holder::Running(token)) = own {
-            token.cancel();
+        let key = self.key;
+        if self.is_answered
+            && let Some(reservation) = self.reservation.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(async move {
+                reservation.release().await;
+                end(key, true);
+            });
+        } else {
+            end(key, self.is_answered);
         }
+    }
+}
+
+/// [MCP-23] Returns a number that changes whenever the node forgets an unanswered request.
+pub(super) fn generation() -> u64 {
+    GENERATION.load(Ordering::Relaxed)
+}
+
+/// Ends the turn with this key, and wakes the requests that wait for it.
+fn end(key: Digest, is_answered: bool) {
+    let mut holders = HOLDERS.lock();
+    let own = match is_answered {
+        true => holders.remove(&key),
+        false => holders.insert(key, Holder::Abandoned(Instant::now() + ABANDONED_FOR)),
+    };
+    if let Some(Holder::Running(token)) = own {
+        token.cancel();
     }
 }
 
@@ -151,15 +198,21 @@ fn make_room(holders: &mut HashMap<Digest, Holder>) {
     if holders.len() < holders.capacity() {
         return;
     }
-    let is_full = holders.len() >= HOLDERS_MAX;
     let now = Instant::now();
-    holders.retain(|_, it| !matches!(it, Holder::Abandoned(until) if is_full || *until <= now));
+    holders.retain(|_, it| !matches!(it, Holder::Abandoned(until) if *until <= now));
+    if holders.len() >= HOLDERS_MAX {
+        GENERATION.fetch_add(1, Ordering::Relaxed);
+        holders.retain(|_, it| matches!(it, Holder::Running(_)));
+    }
     // The next pass must not follow at once.
     holders.reserve(holders.len());
 }
 
 /// It is shared by all routes, so that it outlasts a reload.
 static HOLDERS: LazyLock<Mutex<HashMap<Digest, Holder>>> = LazyLock::new(Mutex::default);
+/// It starts at random, so that it differs after a restart and between the members of a cluster.
+static GENERATION: LazyLock<AtomicU64> =
+    LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(())));
 /// At 48 bytes each, the table stays below 30 MB.
 const HOLDERS_MAX: usize = 200_000;
 const ACCEPTED: Status = Status(202);
@@ -169,6 +222,8 @@ const GAVE_UP: [u16; 2] = [408, 499];
 const TAIL_BYTES: usize = 32 << 10;
 const ABANDONED_FOR: Duration = Duration::from_secs(limits::WRITE_STREAM_MAX);
 const UNANSWERED: &str = "the server may still respond to an earlier request with this id; use another id, or start a new session";
+const NO_STORAGE: &str =
+    "the node cannot reach its fleet's storage to check this request's id; try again";
 
 #[cfg(test)]
 mod tests {

@@ -75,7 +75,7 @@ fn a_route_passes_an_idempotency_key_or_makes_it_the_users_own() {
     for (keys, passes) in [
         ("", false),
         ("idempotency-key = \"pass\"", true),
-        ("external = true", true),
+        ("external = true\nidempotency-key = \"pass\"", true),
         ("external = true\nidempotency-key = false", false),
     ] {
         let public = Public::hosted(keys);
@@ -97,6 +97,13 @@ fn a_route_passes_an_idempotency_key_or_makes_it_the_users_own() {
         let without = public.scene.passes(&public.door, &public.hosted_call("POST /pay"));
         assert!(without.values("idempotency-key").is_empty(), "{keys}");
     }
+    // Passing would share responses, and rewriting would run a retry across an upgrade twice.
+    let public = Public::hosted("external = true");
+    let call = public.hosted_call("POST /pay");
+    public.scene.passes(&public.door, &call);
+    let call = call.header("idempotency-key", "order-7");
+    let rejected = public.scene.rejects(&public.door, &call, 400);
+    assert_has(&rejected.text(), &["set idempotency-key = false"]);
 }
 
 #[test]
@@ -168,6 +175,7 @@ fn the_settings_survive_the_journal_and_conflicts_are_errors() {
         "idempotency-key = \"pass\"",
         "not-secret = [\"x-author\"]",
         "external = true",
+        "external = true\nidempotency-key = \"pass\"",
         "external = true\nidempotency-key = false",
         "external = true\nidempotency-key = true\nhosts = []\nsign = false",
     ] {

@@ -6,6 +6,8 @@ use std::process::Command;
 use cmtp_tests::{Home, OutputExt, assert_has, binary};
 
 use super::Tools;
+use crate::api::client::Call;
+use crate::api::scene::Scene;
 
 #[test]
 fn a_permit_that_allows_no_call_gets_a_warning() {
@@ -98,4 +100,28 @@ fn a_permit_on_a_route_that_is_open_to_all_gets_a_warning() {
         &cmtp_tests::OutputExt::err(&allowed),
         &["permits all of it to everyone"],
     );
+}
+
+#[test]
+fn no_other_route_reaches_the_endpoint() {
+    // [MCP-24]
+    let scene = Scene::new(
+        "[[route]]\napi = 'shop'\nto = \"UPSTREAM\"\n\
+         [[route]]\napi = 'tools'\nto = \"UPSTREAM\"\nmcp = '/v1/Mcp/'\n\
+         [[route]]\ntarget = '0xSW:old:**'\nto = \"UPSTREAM/v1/\"\n",
+    );
+    let door = scene.door(&[]);
+    for path in
+        ["/v1/Mcp", "/v1/mcp/", "/V1/%4DCP", "/v1//mcp", "/v1%2Fmcp", "/v1/mcp;a", "/v1/mcp/a"]
+    {
+        scene.rejects(&door, &Call::new(&format!("POST {path}")), 404);
+    }
+    for path in ["/", "/v1", "/v1/mcps", "/mcp"] {
+        scene.passes(&door, &Call::new(&format!("POST {path}")));
+    }
+    let token = scene.node.grant(&scene.home.did, &["--write", "0xS:**"]);
+    let call =
+        |target| scene.home.cmtp(["call", &scene.node.url(target), "--token", &token, "-d", "x"]);
+    assert_has(&call("0xSW:old:mcp").err(), &["the MCP endpoint of the API tools"]);
+    call("0xSW:old:orders").succeeded();
 }

@@ -64,6 +64,40 @@ fn each_segment_is_one_token_of_the_subject() {
 }
 
 #[test]
+fn a_subject_belongs_to_the_route_that_names_it_most_narrowly() {
+    // [NAT-42]
+    let routes = [
+        ("api = 'all'", "nats:acme"),
+        ("api = 'cards'", "nats:acme.shop.cards"),
+        ("target = '0xSW:refund'", "nats:acme.shop.refund"),
+        ("target = '0xSW:again'", "nats:acme.shop.refund"),
+        ("target = '0xSW:root'", "nats:acme"),
+        ("target = '0xSW:named'", "nats:cmtp.sw.any.one"),
+        ("target = '0xSW:any:*'", "nats"),
+    ];
+    let (_server, shop) =
+        start(&routes.map(|(key, to)| format!("[[route]]\n{key}\nto = '{to}'\n")).concat());
+    for target in
+        ["shop:cards", "shop:cards:add", "shop:refund", "all", "all:shop", "all:shop:a", "any:one"]
+    {
+        let error = shop.call(&format!("0xSW:{target}"), &["-d", "x"]).err();
+        assert_has(&error, &["404", "belongs to another route"]);
+    }
+    shop.rejects(&shop.post("/cards/add", ""), 404);
+    for (target, subject) in [
+        ("cards:add", "acme.shop.cards.add"),
+        ("refund", "acme.shop.refund"),
+        ("again", "acme.shop.refund"),
+        ("shop:cardsets", "acme.shop.cardsets"),
+        ("shop:refund:list", "acme.shop.refund.list"),
+        ("all:shops", "acme.shops"),
+    ] {
+        shop.call(&format!("0xSW:{target}"), &["-d", "x"]).succeeded();
+        assert_eq!(shop.service.take_one().line, subject);
+    }
+}
+
+#[test]
 fn only_a_listed_subject_is_a_read() {
     // [NAT-32]
     let (_server, mut shop) = start(ROUTE);
