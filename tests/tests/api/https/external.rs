@@ -255,12 +255,13 @@ async fn forward_token(is_known_to_forwarder: bool, error: &str) {
     }
     assert_eq!(Call::new("POST /last").to(&door).status(), 200);
     upstream.take_one();
-    for (node, is_known) in [(&mesh.shop, is_known_to_forwarder), (&mesh.bank, true)] {
+    // A forwarder that does not know the provider stores the call, and masks the token.
+    for node in [&mesh.shop, &mesh.bank] {
         let data = node.data().to_str().unwrap();
         let is_stored = |text| {
             !mesh.ada.cmtp(["audit", "entries", data, &format!("--text={text}")]).stdout.is_empty()
         };
-        assert!(is_stored("/last") && is_stored(&token) != is_known);
+        assert!(is_stored("/last") && !is_stored(&token));
         mesh.ada.cmtp(["audit", "verify", data, "--pin", &node.did]).succeeded();
     }
 }
