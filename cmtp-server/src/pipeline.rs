@@ -20,6 +20,7 @@ mod duplex;
 pub(crate) mod exchange;
 pub(crate) mod fault;
 mod forward;
+mod guests;
 pub(crate) mod handshake;
 pub(crate) mod in_node;
 mod judged;
@@ -44,6 +45,7 @@ mod withhold;
 use std::sync::Arc;
 use std::time::Instant;
 
+use cmtp_base::LocalMark;
 use cmtp_client::door::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
@@ -59,6 +61,7 @@ use crate::pipeline::budget::{Budget, RequestBudget};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::guests::{AcceptedCallers, UncheckedCall};
 use crate::pipeline::handshake::HandshakeRejection;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::metrics::RequestMetrics;
@@ -95,6 +98,7 @@ pub(crate) struct Pipeline {
     /// The receipts of peers that were verified last.
     peer_statements: Arc<KnownStatements>,
     denials: Denials,
+    accepted_callers: AcceptedCallers,
     live: watch::Sender<Arc<LiveConfig>>,
 }
 
@@ -184,6 +188,7 @@ impl Pipeline {
             links,
             peer_statements: Arc::default(),
             denials: Denials::default(),
+            accepted_callers: AcceptedCallers::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
             budget: Budget::new(&limits),
@@ -270,12 +275,10 @@ impl Pipeline {
             Verdict::Request { admission, screened } => {
                 (screened.payer.take(), admission.is_limited)
             }
-            Verdict::Handshake { target: SessionTarget::Renew, checked: Ok(()) } => {
-                (None, self.iam.is_guest(&origin.actor))
-            }
             Verdict::Handshake { .. } => (None, false),
         };
-        let payer = user_payer.as_deref().unwrap_or(credentials.payer_of(is_limited));
+        let unchecked = outlet.in_node().and_then(|it| UncheckedCall::of(self, credentials, it));
+        let payer = user_payer.as_deref().or(unchecked.as_deref().map(UncheckedCall::payer));
         let mut exchange = Exchange {
             pipeline: self,
             live,
@@ -288,9 +291,9 @@ impl Pipeline {
             started: Instant::now(),
             has_dispatched: false,
             record: AccessRecord::default(),
-            response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin)
-                .paid_by(payer),
+            response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };
+        exchange.response.set_payer(payer.unwrap_or(credentials.payer_of(is_limited)));
         match verdict {
             Verdict::Handshake { target, checked } => {
                 // [SES-6] An oversized message is rejected with 400.
@@ -317,6 +320,11 @@ impl Pipeline {
                 {
                     unrecorded.get_or_insert(refusal);
                 }
+                // [JRN-27] A revocation passes the quota, and only now is its size known.
+                if is_limited && !admission.is_guest_at_log() && !guests::is_small(origin, 0) {
+                    unrecorded = unrecorded.or_else(|| exchange.response.over_quota());
+                }
+                unrecorded = unrecorded.or_else(|| unchecked.as_ref()?.check());
                 if let Some(too_large) = late_refusal {
                     admission.reject(body_limit.map_or(too_large, |it| it.refusal));
                 }
@@ -343,9 +351,18 @@ impl Pipeline {
                         clock::now(),
                     );
                 }
-                admission.refine_denial(live, &self.iam, origin);
+                // [POL-1] A stranger must not learn which targets exist.
+                if admission.outcome.is_err()
+                    && (!admission.is_limited || LocalMark::is_set(&credentials.exporter_digest))
+                {
+                    admission.refine_denial(live, &self.iam, origin);
+                }
                 admission.acquire_slot(&self.traffic, &self.iam, exchange.share);
-                exchange.respond(&mut admission, unrecorded).await
+                let result = exchange.respond(&mut admission, unrecorded).await;
+                if let Some(call) = &unchecked {
+                    call.finish(&exchange.response);
+                }
+                result
             }
         }
     }

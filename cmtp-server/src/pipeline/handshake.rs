@@ -3,6 +3,7 @@
 use cmtp_base::entropy;
 use cmtp_codec::session::{SessionTarget, cookie_of, signature_of};
 use cmtp_codec::{Digest, Layer};
+use cmtp_policy::Subject;
 use cmtp_spec::{
     EntryFlags, EntryType, FieldIndex, JournalMode, LayerFlags, Status, Step, binding,
 };
@@ -19,6 +20,7 @@ use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::{Exchange, unrecorded};
 use crate::pipeline::fault::Fault;
+use crate::pipeline::guests;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
@@ -177,6 +179,19 @@ async fn commit(
             return reject(exchange, &erased().into()).await;
         }
     };
+    let has_subject =
+        outcome.grant.as_ref().is_some_and(|((_, grant), _)| *grant.subject != Subject::default());
+    if !has_subject && exchange.pipeline.iam.is_guest(&caller) {
+        exchange.response.set_payer(exchange.credentials.payer_of(true));
+        // [JRN-27] Beyond the quota, only a small message that has an effect is journalled.
+        let is_repeated = target == SessionTarget::Revoke && outcome.revoked.is_none();
+        if (is_repeated || !guests::is_small(exchange.response.origin, outcome.reply.body.len()))
+            && let Some(refusal) = exchange.response.over_quota()
+        {
+            return reject(exchange, &HandshakeRejection { fault: SessionFault::Rate, refusal })
+                .await;
+        }
+    }
     if target == SessionTarget::Revoke {
         exchange.response.mark_urgent();
     }

@@ -63,6 +63,8 @@ pub(crate) struct ResponseBuilder<'a> {
     request_secrets: Option<&'a Secrets>,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
+    /// Whether the request has got a dispatch layer.
+    pub(super) is_dispatched: bool,
     /// The account that journal entries are charged to.
     payer: &'a Payer,
     offload: &'a Offload,
@@ -115,6 +117,7 @@ impl<'a> ResponseBuilder<'a> {
             box_owner: live.config.fleet.as_ref().map_or_else(|| live.keys.public(), |it| it.id),
             request_secrets: None,
             has_sent: false,
+            is_dispatched: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
             signatures: &credentials.signatures,
@@ -131,9 +134,8 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     /// Charges the entries to `payer` instead of the connection.
-    pub(super) fn paid_by(mut self, payer: &'a Payer) -> Self {
+    pub(super) const fn set_payer(&mut self, payer: &'a Payer) {
         self.payer = payer;
-        self
     }
 
     /// Adds the origin as layer 0 and verifies its signature. Returns whether that may have waited
@@ -385,6 +387,7 @@ impl<'a> ResponseBuilder<'a> {
         bus_auth: BusAuth,
         literals: impl Iterator<Item = Field>,
     ) -> Result<(), Fault> {
+        self.is_dispatched = true;
         let deadline = now.saturating_add(clock::micros(time_left));
         let mut layer = Layer::new(Step::DISPATCH, self.actor, now, entropy::salt()?);
         let own = [

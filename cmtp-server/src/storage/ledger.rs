@@ -25,7 +25,7 @@ use crate::storage::writes::{self, Claim, Claimed, Writes};
 pub(crate) struct Ledger {
     pub(crate) journal: Arc<Journal>,
     pub(crate) writes: Arc<Writes>,
-    quota: Quota,
+    pub(crate) quota: Quota,
     /// Set if this log follows another. Until this time, in microseconds since 1970, a write may
     /// arrive that was already executed but whose record was lost.
     no_writes_until: Option<u64>,

@@ -43,6 +43,8 @@ pub(crate) struct Payer {
     networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
     /// The daily quota in bytes, or `u64::MAX` for the node's default.
     daily_max: AtomicU64,
+    /// The bytes that were charged to this payer.
+    charged: AtomicU64,
 }
 
 impl Payer {
@@ -54,6 +56,7 @@ impl Payer {
             is_guest: false,
             networks: OnceLock::new(),
             daily_max: AtomicU64::new(u64::MAX),
+            charged: AtomicU64::new(0),
         }
     }
 
@@ -68,6 +71,11 @@ impl Payer {
         let mut address = [0xff; 16];
         address[1..].copy_from_slice(&account.0[..15]);
         Self { user: Some(id.to_owned()), ..Self::new(address.into()) }
+    }
+
+    /// Returns a payer with the same account, which counts the bytes of one request.
+    pub(crate) fn for_request(&self) -> Self {
+        Self { user: self.user.clone(), ..Self::new(self.address) }
     }
 
     pub(crate) const fn address(&self) -> IpAddr {
@@ -174,12 +182,24 @@ impl Quota {
 
     /// Charges journalled bytes to a payer.
     pub(crate) fn count(&self, payer: &Payer, bytes: usize, now: u64) {
+        let bytes = bytes as u64;
+        let of_guests = if payer.is_guest { bytes } else { 0 };
+        payer.charged.fetch_add(bytes, Ordering::Relaxed);
         for used in payer.networks.get_or_init(|| self.networks(payer.address, now)) {
-            used.lock().charge(payer, bytes as u64, now);
+            used.lock().charge(bytes, of_guests, now);
         }
         if payer.is_guest {
-            self.guests.lock().charge(payer, bytes as u64, now);
+            self.guests.lock().charge(0, bytes, now);
         }
+    }
+
+    /// [DOR-50] Counts all that was charged to `payer` for the guests at `address` too.
+    pub(crate) fn count_as_guest(&self, payer: &Payer, address: IpAddr, now: u64) {
+        let of_guests = payer.charged.load(Ordering::Relaxed);
+        for used in self.networks(address, now) {
+            used.lock().charge(0, of_guests, now);
+        }
+        self.guests.lock().charge(0, of_guests, now);
     }
 
     fn networks(&self, address: IpAddr, now: u64) -> Vec<Arc<Mutex<Usage>>> {
@@ -194,14 +214,12 @@ impl Quota {
 }
 
 impl Usage {
-    fn charge(&mut self, payer: &Payer, bytes: u64, now: u64) {
+    fn charge(&mut self, bytes: u64, of_guests: u64, now: u64) {
         if self.is_expired(now) {
             *self = Self { since: now, ..Self::default() };
         }
         self.bytes = self.bytes.saturating_add(bytes);
-        if payer.is_guest {
-            self.of_guests = self.of_guests.saturating_add(bytes);
-        }
+        self.of_guests = self.of_guests.saturating_add(of_guests);
     }
 
     /// Returns the seconds until the end of a day that has not expired.

@@ -337,6 +337,77 @@ async fn guests_have_small_limits_that_stop_nobody_else() {
 }
 
 #[tokio::test]
+async fn padded_messages_of_a_login_count_against_the_quota_of_guests() {
+    // [JRN-27]
+    let node = Node::start("");
+    let (guest, named, recovery) = (key(1), key(2), key(3));
+    node.cmtpd(&["member", "add", "ada", &named.public().to_string(), "--group", "staff"])
+        .succeeded();
+    let padded = |persona: &Persona<'_>, said: &Said| {
+        let pad = |origin: Layer, name| {
+            origin.with_private(salt(), Field::new(name, vec![b'x'; 16_000]).unwrap())
+        };
+        signed(["x-a", "x-b", "x-c"].into_iter().fold(persona.origin(said), pad), persona.key)
+    };
+    let log_in = async |persona: &Persona<'_>| {
+        let consent = padded(persona, &persona.consent(&persona.confirmed().await));
+        persona.wire.exchange(&[], &consent).await.answer().status()
+    };
+    // Others use up the shared quota, so that only the share of an address is left.
+    let elsewhere = from(&node, 11).await;
+    let token = Persona { wire: &elsewhere, key: &guest }.session().await.token;
+    let echo = || elsewhere.origin(&guest, "0xS:echo").with_body(salt(), vec![7; 65_536]);
+    let auth = || elsewhere.auth(&token, &guest);
+    while elsewhere.exchange(&[auth()], &echo()).await.answer().status() == Status::OK {}
+
+    let wire = from(&node, 10).await;
+    let persona = Persona { wire: &wire, key: &guest };
+    let mut logins = 0;
+    while log_in(&persona).await == Status::OK {
+        logins += 1;
+        assert!(logins * 48_000 < limits::GUEST_ADDRESS_MAX + 48_000, "there is no end to it");
+    }
+    assert!(logins > 15, "{logins}");
+    assert_eq!(log_in(&Persona { wire: &wire, key: &named }).await, Status::OK);
+
+    // Each message passes only in its usual size.
+    let over = Status::TOO_MANY_REQUESTS;
+    let owner = Persona { wire: &wire, key: &key(4) };
+    let issued = cmtp_tests::session::issued(&commit(&owner, &recovery).await);
+    let statement = Revocation::sign(owner.key.public(), now(), &recovery).unwrap();
+    let statement = Said::new(binding::SESSION_REVOKE, statement.to_json());
+    let hang_up = padded(&owner, &Said::new(binding::SESSION_HANGUP, ""));
+    let auth = wire.auth(&issued.token, owner.key);
+    assert_eq!(wire.exchange(&[auth], &hang_up).await.answer().status(), over);
+    for said in [&owner.renew(issued.grant), &statement] {
+        assert_eq!(wire.exchange(&[], &padded(&owner, said)).await.answer().status(), over);
+        assert_eq!(owner.send(said).await.answer().status(), Status::OK);
+    }
+    assert_eq!(owner.send(&statement).await.answer().status(), over, "it is already revoked");
+}
+
+#[test]
+fn a_guest_on_another_machine_does_not_learn_which_targets_exist() {
+    // [POL-1]
+    let node = Node::start("[names]\n\"known.mcom\" = \"0xS:0x001:a\"");
+    let home = Home::new();
+    for (is_remote, target, status) in [
+        (false, "0xR:known.mcom", "403"),
+        (false, "0xR:unknown.mcom", "404"),
+        (true, "0xR:known.mcom", "403"),
+        (true, "0xR:unknown.mcom", "403"),
+    ] {
+        let mut call = home.command();
+        call.args(["call", &node.url(target), "--login"]);
+        if is_remote {
+            // The client then binds its mark where the node does not look.
+            call.env("CMTP_TEST_PORTABLE", "1");
+        }
+        assert_has(&call.output().unwrap().err(), &[status]);
+    }
+}
+
+#[tokio::test]
 async fn a_guest_gets_checkpoints_and_proofs_after_a_stranger_has_used_up_the_quota() {
     // [JRN-27]
     let node = Node::start("[log]\ninterval-ms = 50");

@@ -16,6 +16,7 @@ pub(crate) struct AddressLimits {
     requests: Mutex<Buckets>,
     consents: Mutex<ConsentBuckets>,
     statements: Mutex<Buckets>,
+    unchecked_calls: Mutex<Buckets>,
     bad_tokens: Mutex<Buckets>,
 }
 
@@ -48,6 +49,7 @@ impl Default for AddressLimits {
                 limits::NODE_GRANT_BURST,
             ))),
             statements: buckets(limits::GRANT_BURST, SECOND * limits::GRANT_INTERVAL),
+            unchecked_calls: buckets(limits::GRANT_BURST, SECOND * limits::GRANT_INTERVAL),
             bad_tokens: buckets(limits::BAD_TOKENS_BURST, SECOND / limits::BAD_TOKENS_RATE),
         }
     }
@@ -68,6 +70,11 @@ impl AddressLimits {
     /// revocation.
     pub(crate) fn take_statement(&self, address: IpAddr, now: u64) -> bool {
         self.statements.lock().take_for_address(address, now)
+    }
+
+    /// [DOR-50] Charges one call with credentials that its API may reject.
+    pub(crate) fn take_unchecked_call(&self, address: IpAddr, now: u64) -> bool {
+        self.unchecked_calls.lock().take_for_address(address, now)
     }
 
     /// Counts a bad token or proof.

@@ -1,5 +1,7 @@
 //! The accounts of callers whom the node does not know.
 
+use cmtp_spec::limits;
+
 use super::AUTH_API;
 use crate::api::client::Call;
 use crate::api::https::{CONFIG, Public, with};
@@ -41,4 +43,41 @@ fn an_office_at_one_address_needs_no_setting() {
     assert_eq!(public.send(&user(140, "GET /page")).status(), 200);
     streams.iter_mut().for_each(|stream| stream.pass("data: 1\n\n"));
     public.assert_log_lacks("requests wait because of");
+}
+
+#[test]
+fn rejected_calls_have_the_quota_of_guests() {
+    // [DOR-50]
+    let public = Public::open("");
+    let post = |token: &str, bytes: usize| match token {
+        "" => Call::new("POST /").body(vec![b'x'; bytes]),
+        _ => with(token, "POST /").body(vec![b'x'; bytes]),
+    };
+    let respond = |call: Call, status: u16| {
+        let response = public.scene.exchange(&public.door, call, |held| {
+            held.respond(status, &[("connection", "close")], b"no");
+        });
+        assert_eq!(response.status(), status);
+    };
+    let status = |token: &str, bytes: usize| public.send(&post(token, bytes)).status();
+    // The quota lasts for two of these bodies. A customer's ordinary error does not count.
+    let large = limits::GUEST_JOURNAL_MAX as usize / 3 + 1;
+    respond(post("customer", large), 404);
+    respond(post("junk", large), 401);
+    respond(post("", large), 404);
+    assert_eq!(status("early", 5000), 200);
+    respond(post("junk", large), 403);
+    for (token, bytes, expected) in [
+        ("junk", 5000, 429),
+        ("", 5000, 429),
+        ("customer", 5000, 200),
+        ("new", 5000, 429),
+        ("new", 1, 200),
+        ("new", 5000, 200),
+    ] {
+        assert_eq!(status(token, bytes), expected, "{token}, {bytes}");
+    }
+    let tried = (0..2 * limits::GRANT_BURST).find(|it| status(&format!("try_{it}"), 1) == 429);
+    assert!(tried >= Some(limits::GRANT_BURST - 1), "{tried:?}");
+    assert_eq!(status("customer", 1), 200);
 }
