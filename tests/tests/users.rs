@@ -236,6 +236,11 @@ fn an_invalid_entry_admits_nobody_in_a_cluster() {
     assert!(warnings.contains(expected), "{warnings}");
     succeeds(&cluster[1], &["api-key", "remove", "api_key/a%20b"]);
     assert!(!cluster[1].cmtpd(&["api-key", "list"]).succeeded().both().contains("a%20b"));
+
+    // [DOR-49]
+    succeeds(&cluster[1], &["api-key", "remove", "ada"]);
+    assert!(cluster[1].cmtpd(&["api-key", "add", "ada"]).exited(1).err().contains("--same-user"));
+    assert_eq!(succeeds(&cluster[1], &["api-key", "list", "--json"]), "");
 }
 
 /// Returns an entry of a key file, for the key [`secret`].
@@ -252,7 +257,8 @@ fn hash(number: u8) -> String {
 }
 
 #[test]
-fn a_removal_names_the_other_apis_for_which_the_user_has_a_key() {
+fn a_removal_names_the_users_other_apis_and_reserves_the_name() {
+    // [DOR-49]
     let home = Home::new();
     let route = |api| {
         format!(
@@ -262,7 +268,7 @@ fn a_removal_names_the_other_apis_for_which_the_user_has_a_key() {
     let apis = ["billing", "shop", "stock"];
     let https = format!("[https]\nlisten = '127.0.0.1:{}'\nplain = true\n", reserve_port());
     let node = Node::start(&(apis.map(route).concat() + &https));
-    let cmtpd = |place: &str, api: &str, arguments: &[&str]| {
+    let run = |place: &str, api: &str, arguments: &[&str]| {
         let path = match place {
             "--data" => node.data().to_owned(),
             "--state" => home.file("doors"),
@@ -270,7 +276,10 @@ fn a_removal_names_the_other_apis_for_which_the_user_has_a_key() {
         };
         let mut command = Command::new(binary("cmtpd"));
         command.args(arguments).args(["--for", api, place]).arg(path);
-        let output = command.output().unwrap();
+        command.output().unwrap()
+    };
+    let cmtpd = |place: &str, api: &str, arguments: &[&str]| {
+        let output = run(place, api, arguments);
         output.succeeded();
         output
     };
@@ -288,5 +297,16 @@ fn a_removal_names_the_other_apis_for_which_the_user_has_a_key() {
             json!(["billing"])
         );
         assert_eq!(cmtpd(place, "billing", &["api-key", "remove", "acme"]).err(), "", "{place}");
+        for api in apis {
+            let reused = run(place, api, &["api-key", "add", "acme"]);
+            assert!(reused.exited(1).err().contains("--same-user"), "{place} {api}: {reused:?}");
+        }
+        let listed = cmtpd(place, "shop", &["api-key", "list", "--json"]);
+        assert_eq!(listed.both(), "", "{place}");
+        // A user who has a key can get one for any API that has not removed them.
+        cmtpd(place, "shop", &["api-key", "add", "acme", "--same-user"]);
+        cmtpd(place, "stock", &["api-key", "add", "acme"]);
+        run(place, "billing", &["api-key", "add", "acme"]).exited(1);
     }
+    assert!(!fs::read_to_string(home.file("billing.json")).unwrap().contains("acme"));
 }

@@ -66,10 +66,38 @@ impl ApiKey {
         self.since.unwrap_or(self.created.saturating_add(1).saturating_mul(SECOND))
     }
 
-    /// [DOR-13] Returns the stored time at which the key's name was added, or else 0. An estimate would close
-    /// the links to some of its user's proofs.
-    pub(crate) fn links_since(&self) -> u64 {
-        self.since.unwrap_or(0)
+    /// [DOR-49] Returns whether this entry is no key, but the record of a removed name.
+    pub fn is_removed_name(&self) -> bool {
+        self.name == REMOVED && self.sha256.ends_with(REMOVED_SUFFIX)
+    }
+
+    /// [DOR-49] Returns whether the last key of the user `name` was removed from `keys`.
+    pub fn was_removed(keys: &[Self], name: &str) -> bool {
+        let hash = Self::removed_hash(name);
+        keys.iter().any(|key| key.sha256 == hash)
+    }
+
+    /// Returns the record of a removed name, if `sha256` is that of such a record.
+    ///
+    /// It is shorter than any key, so that it fits on a full disk.
+    pub(crate) fn removed_name(sha256: &str) -> Option<Self> {
+        sha256.ends_with(REMOVED_SUFFIX).then(|| Self {
+            name: REMOVED.to_owned(),
+            groups: BTreeSet::new(),
+            created: 0,
+            sha256: sha256.to_owned(),
+            since: None,
+            changed: None,
+        })
+    }
+
+    /// The name itself must not outlast the erasure of its user.
+    pub(crate) fn removed_hash(name: &str) -> String {
+        Self::hash(format!("removed {name}").as_bytes()) + REMOVED_SUFFIX
+    }
+
+    fn is_of(&self, name: &str) -> bool {
+        self.name == name && !self.is_removed_name()
     }
 
     /// Returns whether both entries are for the same secret.
@@ -112,7 +140,7 @@ impl ApiKey {
         sha256.get(..8).unwrap_or(sha256)
     }
 
-    /// Adds a new user's key to `keys`, and returns it with its secret.
+    /// Adds a new user's key to `keys`, and returns it with its secret. Check [`Self::was_removed`] first.
     ///
     /// # Errors
     /// If a name is invalid or taken.
@@ -135,9 +163,11 @@ impl ApiKey {
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
         check_names(name, &groups)?;
-        if keys.iter().any(|key| key.name == name) {
+        if keys.iter().any(|key| key.is_of(name)) {
             return Err(ApiKeyError::Taken(name.to_owned()));
         }
+        let removed = Self::removed_hash(name);
+        keys.retain(|key| key.sha256 != removed);
         Self::push(keys, name, groups, clock::now(), expires)
     }
 
@@ -147,7 +177,7 @@ impl ApiKey {
     /// Unless the user has exactly one key, with a valid name, valid groups and no expiry.
     pub fn add_next(keys: &mut Vec<Self>, name: &str) -> Result<(Self, String), ApiKeyError> {
         // A routine replacement must not turn a trial into access without an end.
-        if keys.iter().any(|key| key.name == name && key.sha256 != key.secret_hash()) {
+        if keys.iter().any(|key| key.is_of(name) && key.sha256 != key.secret_hash()) {
             return Err(ApiKeyError::NeedsExpiry(name.to_owned()));
         }
         Self::add_next_until(keys, name, None)
@@ -162,7 +192,7 @@ impl ApiKey {
         name: &str,
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
-        match Vec::from_iter(keys.iter().filter(|key| key.name == name))[..] {
+        match Vec::from_iter(keys.iter().filter(|key| key.is_of(name)))[..] {
             [] => Err(ApiKeyError::Unknown(name.to_owned())),
             [first] => {
                 let groups = first.groups.clone();
@@ -184,12 +214,12 @@ impl ApiKey {
         groups: &BTreeSet<String>,
     ) -> Result<Self, ApiKeyError> {
         check_names(name, groups)?;
-        for key in keys.iter_mut().filter(|key| key.name == name && key.groups != *groups) {
+        for key in keys.iter_mut().filter(|key| key.is_of(name) && key.groups != *groups) {
             key.groups.clone_from(groups);
             // The clock may have been set back.
             key.changed = Some(clock::now().max(key.changed.unwrap_or(0).saturating_add(1)));
         }
-        let first = keys.iter().find(|key| key.name == name);
+        let first = keys.iter().find(|key| key.is_of(name));
         first.cloned().ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))
     }
 
@@ -198,13 +228,16 @@ impl ApiKey {
     /// # Errors
     /// If there is no such key, or with `only_old` no second one.
     pub fn remove(keys: &mut Vec<Self>, name: &str, only_old: bool) -> Result<Self, ApiKeyError> {
-        let first = keys.iter().position(|key| key.name == name);
+        let first = keys.iter().position(|key| key.is_of(name));
         let first = first.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?;
-        if only_old && keys.iter().filter(|key| key.name == name).count() == 1 {
+        if only_old && keys.iter().filter(|key| key.is_of(name)).count() == 1 {
             return Err(ApiKeyError::HasOne(name.to_owned()));
         }
         let removed = keys.remove(first);
-        keys.retain(|key| only_old || key.name != name);
+        keys.retain(|key| only_old || !key.is_of(name));
+        if !only_old && is_name(name) {
+            keys.extend(Self::removed_name(&Self::removed_hash(name)));
+        }
         Ok(removed)
     }
 
@@ -260,6 +293,12 @@ pub enum ApiKeyError {
     /// A key with this name exists.
     #[error("a key named {0} exists; choose another name, or replace the key with --next")]
     Taken(String),
+    /// A key with this name was removed.
+    #[error(
+        "the name {0} belonged to a removed key, whose policies, sessions and proofs a new key would get; \
+         choose another name, or pass --same-user if the key is for the same customer"
+    )]
+    Removed(String),
     /// The user already has a second key.
     #[error("{0} already has two keys; remove the first: cmtpd api-key remove {0} --old")]
     HasTwo(String),
@@ -320,6 +359,9 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
+/// The record of a removed name has the form of a key that has expired in 1970.
+const REMOVED: &str = "-";
+const REMOVED_SUFFIX: &str = "@0";
 const RANDOM_BYTES: usize = 24;
 const NAME_MAX: usize = 64;
 /// Few enough for `door-user`, even if all names are long.

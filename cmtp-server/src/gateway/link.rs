@@ -30,8 +30,6 @@ pub(crate) struct Link {
 pub(crate) struct Holder<'a> {
     pub(crate) api: &'a ApiName,
     pub(crate) user: &'a str,
-    /// [DOR-13] The time at which the name of an API key was added, or else 0.
-    pub(crate) since: u64,
     /// [DOR-36] The credential of an anonymous call, which only the API has checked.
     pub(crate) credential: Option<&'a ApiCredential>,
 }
@@ -134,10 +132,6 @@ impl LinkKeys {
 fn mac(key: &hmac::Key, parts: &[u8], holder: Holder<'_>) -> hmac::Tag {
     // Neither name has a space.
     let mut input = [parts, holder.api.as_str().as_bytes(), b" ", holder.user.as_bytes()].concat();
-    if holder.since > 0 {
-        input.extend_from_slice(b" since ");
-        input.extend(holder.since.to_be_bytes());
-    }
     if let Some(credential) = holder.credential {
         input.extend([b" with ", &credential.digest().0[..]].concat());
     }

@@ -36,9 +36,8 @@ use crate::gateway::users::proof_request::PREFIX;
 
 /// A store of proofs that names each one for its user.
 ///
-/// [DOR-13] A name begins with the message id in hexadecimal, and ends with a MAC that covers the user
-/// and [`Owner::since`]. It thus needs no table, and the public log, which has the id, does not reveal it.
-/// The MACs of earlier releases lack that time, so the message's own time decides for their names.
+/// [DOR-13] A name begins with the message id in hexadecimal, and ends with a MAC that covers the user.
+/// It thus needs no table, and the public log, which has the id, does not reveal it.
 pub(crate) trait ProofSource: Debug + Send + Sync {
     /// Returns the name of the proof of a response to `owner`, if it has one.
     fn name(&self, response: &Response, owner: &Owner) -> Option<String>;
@@ -78,9 +77,6 @@ pub(crate) trait ProofSource: Debug + Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Owner {
     pub(crate) user: String,
-    /// The time at which the name of an API key was added, in microseconds since 1970, or else 0. It tells the
-    /// user from earlier ones with that name.
-    pub(crate) since: u64,
     /// [DOR-36] The credential of an anonymous caller, which only the API checks.
     pub(crate) credential: Option<ApiCredential>,
     /// The client's address, unless the request is for the console.

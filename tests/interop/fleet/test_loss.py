@@ -247,7 +247,7 @@ class Loss(Fleet):
         self.wait_for_problems()
         stopped.stop()
         self.assertIn("found no message", self.maintain().stdout)
-        self.bob = self.api_key("add", "bob").stdout.strip()
+        self.bob = self.api_key("add", "bob", "--same-user").stdout.strip()
         self.distribute_keys()
         self.restart(running)
         self.empty()

@@ -30,7 +30,7 @@ class Merge(Fleet):
         unaware, informed = nodes = self.start(1) + self.start(1)
         for is_done, part in itertools.product((True, False), ("/fleet/roster", "/fleet/")):
             with self.subTest(is_done=is_done, part=part):
-                key = self.api_key("add", "carl").stdout.strip()
+                key = self.api_key("add", "carl", "--same-user").stdout.strip()
                 self.distribute_keys()
                 for node in nodes:
                     until("it knows the key", lambda node=node, key=key: node.get("/", key).status == 200)
@@ -62,7 +62,7 @@ class Merge(Fleet):
         roster = self.storage.request("GET", f"records/{self.prefix}/fleet/roster")
         orders = {it: self.storage.request("GET", it) for it in self.erasure_orders()}
         self.wait_until_closed()
-        self.bob = self.api_key("add", "bob").stdout.strip()
+        self.bob = self.api_key("add", "bob", "--same-user").stdout.strip()
         self.distribute_keys()
         self.restart(node)
         node.call(self.bob, b"later")

@@ -152,7 +152,7 @@ class FromTheBucket(Restoring):
                         self.assertIn("no secrets that this node has signed", self.node.cmtpd("restore", source, "--root", self.root, code=1).stderr)
                         continue
                     self.assertIn("orders/ada", self.node.cmtpd("restore", source, "--root", self.root).stdout)
-                    self.assertEqual(json.loads((self.node.data / "doors/orders/api-keys.json").read_text()), [])
+                    self.assertEqual(self.node.cmtpd("api-key", "list", "--json").stdout, "")
 
     def test_older_secrets_bring_no_stolen_key_back(self):
         # [ARC-15] [NKY-18]

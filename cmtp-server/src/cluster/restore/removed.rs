@@ -161,11 +161,13 @@ impl Removed {
             let file = ApiKeyFile::in_node(staging, &api);
             // A damaged file admits nobody.
             let Ok(keys) = file.entries() else { continue };
+            let removed_names = self.removed_names(api.as_str(), &keys);
             let mut dropped = BTreeSet::new();
             let mut known_until = None;
             let mut has_later_groups = false;
             let faults = ApiKeyFault::find(&keys);
-            for (index, key) in keys.into_iter().enumerate() {
+            for (index, key) in keys.into_iter().enumerate().filter(|(_, it)| !it.is_removed_name())
+            {
                 let name = format!("{api}/{}", key.name);
                 if self.keys.iter().any(|it| it.lacks(api.as_str(), &key)) {
                     doubtful.removed.push(name);
@@ -188,12 +190,13 @@ impl Removed {
                     doubtful.regrouped.extend((later.names != key.groups).then_some(name));
                 }
             }
-            if dropped.is_empty() && !has_later_groups {
+            if dropped.is_empty() && !has_later_groups && removed_names.is_empty() {
                 continue;
             }
             let modified = fs::metadata(file.path())?.modified()?;
             let changed = file.change(|keys| {
                 keys.retain(|key| !dropped.contains(&key.sha256));
+                keys.extend(removed_names);
                 for key in keys {
                     if let Some(later) = self.later_groups(api.as_str(), key) {
                         key.groups.clone_from(&later.names);
@@ -207,6 +210,17 @@ impl Removed {
             File::open(file.path())?.set_modified(known_until.unwrap_or(modified))?;
         }
         Ok(doubtful)
+    }
+
+    /// [DOR-49] Returns the records of the removed names that `keys` lack, unless such a user's key is still valid.
+    fn removed_names(&self, api: &str, keys: &[ApiKey]) -> Vec<ApiKey> {
+        let later = self.keys.iter().filter(|it| it.is_of(api)).flat_map(KeysAt::hashes);
+        let mut hashes = BTreeSet::from_iter(later);
+        for key in keys.iter().filter(|key| !self.keys.iter().any(|it| it.lacks(api, key))) {
+            hashes.remove(&key.sha256);
+            hashes.remove(&ApiKey::removed_hash(&key.name));
+        }
+        hashes.into_iter().filter_map(|it| ApiKey::removed_name(it)).collect()
     }
 
     /// Returns whether `key` is known to have worked until the end, with the groups that it will get.

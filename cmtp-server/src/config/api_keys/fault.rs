@@ -54,7 +54,7 @@ impl ApiKeyFault {
 }
 
 impl ApiKey {
-    /// Returns the valid entries of `keys`, and logs the others. `place` names the list.
+    /// Returns the valid keys among `keys`, and logs the invalid ones. `place` names the list.
     pub(crate) fn valid(keys: Vec<Self>, place: impl Display) -> Vec<Self> {
         let faults = ApiKeyFault::find(&keys);
         for fault in faults.values().take(LOGGED_MAX) {
@@ -63,7 +63,8 @@ impl ApiKey {
         if faults.len() > LOGGED_MAX {
             tracing::error!("{place}: more entries admit nobody; see `cmtpd api-key list`");
         }
-        let is_valid = |(index, _): &(usize, Self)| !faults.contains_key(index);
+        let is_valid =
+            |(index, key): &(usize, Self)| !faults.contains_key(index) && !key.is_removed_name();
         keys.into_iter().enumerate().filter(is_valid).map(|(_, key)| key).collect()
     }
 }

@@ -71,7 +71,7 @@ async fn as_link(
     }
     let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
     let source: Arc<dyn ProofSource> = Arc::new(proof);
-    let owner = Owner { user: look.viewer.id.clone(), since: 0, credential: None, address: None };
+    let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
     let head = request.into_parts().0;
     proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await
 }

@@ -17,7 +17,6 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 use uuid::Uuid;
 
-use crate::clock::Micros;
 use crate::gateway::proofs::{Owner, Proof, ProofSource, incomplete, not_yours, unreadable};
 
 /// The directory of a gateway's proofs. A name is the message id, and a MAC of it and the user.
@@ -33,23 +32,12 @@ impl ProofFiles {
         Self { directory, node, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
     }
 
-    async fn read(
-        &self,
-        name: &str,
-        owner: &Owner,
-        allows_partial: bool,
-    ) -> Result<Proof, Problem> {
+    async fn read(&self, name: &str, user: &str, allows_partial: bool) -> Result<Proof, Problem> {
         // [DOR-13] A door MUST NOT serve a proof to another user.
         let is_own = |id: &Uuid| {
-            let is_for = |user: &str, since: u64| {
-                verify_slices_are_equal(self.name_of(*id, user, since).as_bytes(), name.as_bytes())
-                    .is_ok()
-            };
-            let seconds = id.get_timestamp().map(|it| it.to_unix().0);
-            let is_later = seconds >= Some(Micros(owner.since).seconds());
-            is_for(&owner.user, owner.since)
-                || is_later && is_for(&owner.user, 0)
-                || is_for(DoorUser::ANONYMOUS, 0)
+            [user, DoorUser::ANONYMOUS].iter().any(|user| {
+                verify_slices_are_equal(self.name_of(*id, user).as_bytes(), name.as_bytes()).is_ok()
+            })
         };
         let id = name.get(..32).and_then(|id| Uuid::try_parse(id).ok()).filter(is_own);
         let id = id.ok_or_else(not_yours)?;
@@ -87,13 +75,8 @@ impl ProofFiles {
         }
     }
 
-    fn name_of(&self, id: Uuid, user: &str, since: u64) -> String {
-        let mut input = [id.as_bytes(), user.as_bytes()].concat();
-        if since > 0 {
-            input.extend_from_slice(b" since ");
-            input.extend(since.to_be_bytes());
-        }
-        let tag = hmac::sign(&self.key, &input);
+    fn name_of(&self, id: Uuid, user: &str) -> String {
+        let tag = hmac::sign(&self.key, &[id.as_bytes(), user.as_bytes()].concat());
         format!("{}{}", id.simple(), HEXLOWER.encode(&tag.as_ref()[..16]))
     }
 }
@@ -101,7 +84,7 @@ impl ProofFiles {
 impl ProofSource for ProofFiles {
     fn name(&self, response: &Response, owner: &Owner) -> Option<String> {
         let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
-        Some(self.name_of(id.ok()?, &owner.user, owner.since))
+        Some(self.name_of(id.ok()?, &owner.user))
     }
 
     fn open<'a>(
@@ -110,7 +93,7 @@ impl ProofSource for ProofFiles {
         owner: &'a Owner,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>> {
-        self.read(name, owner, allows_partial).boxed()
+        self.read(name, &owner.user, allows_partial).boxed()
     }
 }
 

@@ -59,19 +59,18 @@ impl JournalProofs {
     async fn read(
         &self,
         name: &str,
-        Owner { user, since, credential, .. }: &Owner,
+        Owner { user, credential, .. }: &Owner,
         allows_partial: bool,
     ) -> Result<Proof, Problem> {
         let current = self.node.latest()?;
         // [TEM-9] A removed user's token is still valid.
         check_not_removed(&current.node.pipeline().iam.sessions, user).map_err(problem)?;
         // [DOR-13] The MAC is checked before anything is read.
-        let own = Holder { api: &self.api, user, since: *since, credential: credential.as_ref() };
-        let by_name = Holder { since: 0, ..own };
-        let anyone = Holder { user: DoorUser::ANONYMOUS, credential: None, ..by_name };
-        let mut holders = [(own, 0), (by_name, *since), (anyone, 0)].into_iter();
-        let found = holders.find_map(|(it, from)| Some((current.links.read(name, it)?, it, from)));
-        let ((link, until), holder, from) = found.ok_or_else(not_yours)?;
+        let own = Holder { api: &self.api, user, credential: credential.as_ref() };
+        let anyone = Holder { user: DoorUser::ANONYMOUS, credential: None, ..own };
+        let found =
+            [own, anyone].into_iter().find_map(|it| Some((current.links.read(name, it)?, it)));
+        let ((link, until), holder) = found.ok_or_else(not_yours)?;
         let fingerprints =
             holder.credential.into_iter().flat_map(|it| current.links.fingerprints(&self.api, it));
         let credentials =
@@ -82,7 +81,6 @@ impl JournalProofs {
             &current,
             Query {
                 link,
-                from,
                 until,
                 user,
                 credentials,
@@ -175,21 +173,14 @@ impl ProofSource for JournalProofs {
         Some(self)
     }
 
-    fn name(
-        &self,
-        response: &Response,
-        Owner { user, since, credential, .. }: &Owner,
-    ) -> Option<String> {
+    fn name(&self, response: &Response, Owner { user, credential, .. }: &Owner) -> Option<String> {
         let JournalIndex(index) = *response.extensions().get()?;
         let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
         let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
         let log = current.node.pipeline().ledger.journal.log_number();
         let link =
             Link { id, log, index, other: None, token: response.extensions().get().copied() };
-        current.links.name(
-            link,
-            Holder { api: &self.api, user, since: *since, credential: credential.as_ref() },
-        )
+        current.links.name(link, Holder { api: &self.api, user, credential: credential.as_ref() })
     }
 
     fn fingerprint(&self, credential: &ApiCredential) -> Result<Option<String>, Problem> {
@@ -228,7 +219,6 @@ impl CallProof {
         let query = Query {
             reader,
             link: Link { id: self.id, log, index: self.begin, other, token: None },
-            from: 0,
             until: u64::MAX,
             user: None,
             credentials: Vec::new(),

@@ -66,12 +66,10 @@ impl Site {
             is_websocket,
         };
         let user = Arc::clone(&identity.user);
-        let since = identity.links_since();
         let lapse = Lapse::new(self.authenticator.lapsed(identity), lapse_problem);
         let permit = self.wait_for_permit(party, &user, size, &lapse, visit).await?;
         let credential = presented.and_then(|it| it.credential);
-        let owner =
-            Owner { user: user.id.clone(), since, credential, address: Some(client.address) };
+        let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
         let has_query = request.uri().query().is_some();

@@ -61,7 +61,6 @@ struct KnownKey {
     expires: Option<u64>,
     /// The time at which the key's name was added, in microseconds since 1970.
     since: u64,
-    links_since: u64,
 }
 
 /// A token that has been verified.
@@ -108,7 +107,6 @@ enum Credential {
         hash: String,
         expires: Option<u64>,
         since: u64,
-        links_since: u64,
     },
     /// `expires` is in seconds since 1970. `issuers` have verified the token.
     Token {
@@ -132,14 +130,6 @@ impl Identity {
     pub(crate) const fn since(&self) -> u64 {
         match self.credential {
             Credential::Key { since, .. } => since,
-            Credential::None | Credential::Unchecked | Credential::Token { .. } => 0,
-        }
-    }
-
-    /// Like [`Self::since`], with the time of [`ApiKey::links_since`].
-    pub(crate) const fn links_since(&self) -> u64 {
-        match self.credential {
-            Credential::Key { links_since, .. } => links_since,
             Credential::None | Credential::Unchecked | Credential::Token { .. } => 0,
         }
     }
@@ -296,8 +286,8 @@ impl Authenticator {
                     let _or_stopped = leaves_auth.wait_for(|it| !it).await;
                     "the node now checks the credentials of this API's callers"
                 }
-                Credential::Key { hash, expires, since, links_since } => {
-                    let own = KnownKey { user: identity.user, expires, since, links_since };
+                Credential::Key { hash, expires, since } => {
+                    let own = KnownKey { user: identity.user, expires, since };
                     let changed = async {
                         match keys.wait_for(|it| it.get(&hash) != Some(&own)).await {
                             Ok(keys) if keys.contains_key(&hash) => KEY_CHANGED,
@@ -353,7 +343,6 @@ impl Authenticator {
             user: key.user().into(),
             expires: key.expires(),
             since: key.since(),
-            links_since: key.links_since(),
         };
         let new: HashMap<_, _> =
             keys.iter().map(|key| (key.secret_hash().to_owned(), known(key))).collect();
@@ -379,7 +368,7 @@ impl Authenticator {
             || unknown_key(format!("{UNKNOWN_KEY}, which is malformed; send the whole key"));
         let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(malformed)?;
         let known = self.keys.borrow().get(&hash).cloned();
-        let Some(KnownKey { user, expires, since, links_since }) = known else {
+        let Some(KnownKey { user, expires, since }) = known else {
             // A 401 would tell the client to discard a key that may be valid.
             if self.file.lock().as_ref().is_some_and(|file| file.error().is_some()) {
                 return Err(Problem::unavailable("the server can't read its API keys"));
@@ -395,7 +384,7 @@ impl Authenticator {
             ))
             .with_word(ErrorWord::KeyExpired));
         }
-        Ok(Identity { user, credential: Credential::Key { hash, expires, since, links_since } })
+        Ok(Identity { user, credential: Credential::Key { hash, expires, since } })
     }
 
     pub(crate) async fn token(

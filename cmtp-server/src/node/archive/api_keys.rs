@@ -142,7 +142,10 @@ impl KeysAt {
 
     /// Returns whether this shows that `key` of `api` was removed.
     pub(crate) fn lacks(&self, api: &str, key: &ApiKey) -> bool {
-        self.is_of(api) && key.created <= self.time && !self.sha256.contains(&key.sha256)
+        self.is_of(api)
+            && !key.is_removed_name()
+            && key.created <= self.time
+            && !self.sha256.contains(&key.sha256)
     }
 }
 

@@ -163,6 +163,8 @@ fn a_restore_revives_no_removed_key_and_no_erased_call() {
     let mut public = Public::new(FAST_LOG);
     let (bob, backup) = (add_key(&public.scene.node, &["bob"]), public.scene.home.file("backup"));
     let erased = public.link(&public.call("POST /a").body("private"));
+    add_key(&public.scene.node, &["cy"]);
+    public.scene.node.cmtpd(&["api-key", "remove", "cy"]).succeeded();
     public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
     public.scene.node.cmtpd(&["api-key", "remove", "bob"]).succeeded();
     public.scene.node.cmtpd(&ERASE_ADA).succeeded();
@@ -174,6 +176,11 @@ fn a_restore_revives_no_removed_key_and_no_erased_call() {
         assert!(said.contains("/bob\n") && said.contains("still apply"), "{said}");
         public.scene.node.restart();
         assert_eq!(public.send(&with(&bob, "GET /a")).status(), 401);
+        // [DOR-49]
+        for name in ["bob", "cy"] {
+            public.scene.node.cmtpd(&["api-key", "add", name]).exited(1);
+        }
+        assert!(!said.contains("/-"), "{said}");
         assert_eq!(public.get(&erased).status(), 410);
         assert!(!public.scene.journal_has("private"));
     }
@@ -200,18 +207,16 @@ fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
 }
 
 #[test]
-fn a_name_that_is_added_again_opens_no_earlier_link() {
-    // [DOR-13]
+fn a_replaced_key_opens_the_links_of_its_user() {
+    // [DOR-13] [DOR-49]
     let mut public = Public::new("");
     let earlier = public.link(&public.call("POST /a").body("private"));
     public.key = add_key(&public.scene.node, &["ada", "--next"]);
     public.proof(&earlier);
     public.scene.node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
-    public.key = add_key(&public.scene.node, &["ada"]);
-    for query in ["", "?partial", "?format=tlog-proof"] {
-        assert_eq!(public.get(&format!("{earlier}{query}")).status(), 404, "{query}");
-    }
-    public.proof(&public.link(&public.call("POST /a")));
+    public.scene.node.cmtpd(&["api-key", "add", "ada"]).exited(1);
+    public.key = add_key(&public.scene.node, &["ada", "--same-user"]);
+    public.proof(&earlier);
 }
 
 /// Returns the reason that the stream in a proof was cut.

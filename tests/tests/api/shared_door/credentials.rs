@@ -113,7 +113,7 @@ fn a_removed_key_or_a_lost_group_stops_the_next_call_and_ends_streams() {
     removed.upstream.assert_closed();
     kept.pass("data: 2\n\n");
     // A new key of the same name does not revive the old one.
-    let new = shared.state.add_key("ada", &[]);
+    let new = shared.state.add_key("ada", &["--same-user"]);
     shared.passes(&with(&new, "GET /"));
     shared.rejects(&shared.call("GET /"), 401);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use cmtp_client::printable;
 use cmtp_client::program::table;
@@ -61,6 +61,11 @@ enum Command {
         /// Give an existing user a second key. Once they use it, remove the first with --old.
         #[arg(long, conflicts_with = "group")]
         next: bool,
+        /// Use the name of a removed key, because the new key is for the same customer.
+        ///
+        /// The key gets that user's policies, sessions and proofs, but not the removed key's groups or expiry.
+        #[arg(long, conflicts_with = "next")]
+        same_user: bool,
         /// Expiry of the key: a period such as 90d, a time such as 2030-01-31 (0:00 UTC), or never
         /// [default: never]
         ///
@@ -107,6 +112,8 @@ enum Command {
     },
     /// Remove an API key, and end its streams within a second.
     ///
+    /// The name stays reserved for its user: see `cmtpd api-key add --same-user`.
+    ///
     /// Keys with the same name for other APIs keep working. A warning names those APIs, and --json lists
     /// them as `other_apis`.
     ///
@@ -128,8 +135,12 @@ enum Command {
 impl Key {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::Add { name, group, next, expires, store, output } => {
-                let store = store.open(local(&name), StateArgs::open_known)?;
+            Command::Add { name, group, next, same_user, expires, store: flags, output } => {
+                let store = flags.open(local(&name), StateArgs::open_known)?;
+                let is_new = !next && !same_user;
+                if is_new && flags.was_removed_elsewhere(local(&name), &store) {
+                    bail!(ApiKeyError::Removed(local(&name).to_owned()));
+                }
                 let mut groups = local_groups(&group);
                 if groups.is_empty() && !next {
                     ensure!(
@@ -142,6 +153,10 @@ impl Key {
                 let (key, secret) = store.change_or_create(|keys| match (next, expires) {
                     (true, None) => ApiKey::add_next(keys, local(&name)),
                     (true, Some(Expiry(end))) => ApiKey::add_next_until(keys, local(&name), end),
+                    // [DOR-49] The name of a removed key MUST NOT be given to another user.
+                    _ if is_new && ApiKey::was_removed(keys, local(&name)) => {
+                        Err(ApiKeyError::Removed(local(&name).to_owned()))
+                    }
                     (false, _) => {
                         let end = expires.and_then(|it| it.0);
                         ApiKey::add_until(keys, local(&name), groups.clone(), end)
@@ -194,7 +209,7 @@ fn list(stores: &[KeyStore], output: Output) -> anyhow::Result<()> {
     for store in stores {
         let keys = store.list()?;
         let faults = ApiKeyFault::find(&keys);
-        for (index, key) in keys.iter().enumerate() {
+        for (index, key) in keys.iter().enumerate().filter(|(_, it)| !it.is_removed_name()) {
             if output.is_json() {
                 let mut json = to_json(key);
                 json["api"] = json!(store.api.as_str());

@@ -81,7 +81,24 @@ impl KeyStoreArgs {
         name: &str,
         store: &KeyStore,
     ) -> anyhow::Result<Vec<String>> {
-        let all: Vec<(String, Vec<ApiKey>)> = match (&store.place, &store.node) {
+        let has_key =
+            |keys: &[ApiKey]| keys.iter().any(|key| key.name == name && !key.is_expired());
+        let all = self.keys_beside(store)?.into_iter();
+        let others = all.filter(|(api, keys)| api != store.api.as_str() && has_key(keys));
+        Ok(others.map(|(api, _)| api).collect())
+    }
+
+    /// [DOR-49] Returns whether some API has removed the user `name`, who now has no key for any API.
+    pub(super) fn was_removed_elsewhere(&self, name: &str, store: &KeyStore) -> bool {
+        // A damaged file of one API must not stop the keys of the others.
+        let all = self.keys_beside(store).unwrap_or_default();
+        all.iter().any(|(_, keys)| ApiKey::was_removed(keys, name))
+            && !all.iter().flat_map(|(_, keys)| keys).any(|key| key.name == name)
+    }
+
+    /// Returns the entries of each API of the same node, door directory or fleet.
+    fn keys_beside(&self, store: &KeyStore) -> anyhow::Result<Vec<(String, Vec<ApiKey>)>> {
+        Ok(match (&store.place, &store.node) {
             (Place::Cluster(data), _) => {
                 Vec::from_iter(with_admin(data, async |admin| Ok(admin.api_keys().await?))?)
             }
@@ -91,12 +108,7 @@ impl KeyStoreArgs {
                 let read = |door: State| Ok((door.api.to_string(), door.keys().entries()?));
                 self.state.open_every()?.into_iter().map(read).collect::<anyhow::Result<_>>()?
             }
-        };
-        let has_key =
-            |keys: &[ApiKey]| keys.iter().any(|key| key.name == name && !key.is_expired());
-        let others =
-            all.into_iter().filter(|(api, keys)| api != store.api.as_str() && has_key(keys));
-        Ok(others.map(|(api, _)| api).collect())
+        })
     }
 
     fn find(

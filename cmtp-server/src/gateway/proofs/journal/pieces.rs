@@ -18,8 +18,6 @@ use crate::storage::journal::is_pruned;
 /// A request for a proof, whose MAC is valid.
 pub(super) struct Query {
     pub(super) link: Link,
-    /// [DOR-13] The time of the first message that may be the user's.
-    pub(super) from: u64,
     /// The time of the last message that the MAC's key is valid for.
     pub(super) until: u64,
     /// The user that the message must be of. It is `None` if the console has checked that.
@@ -44,7 +42,6 @@ pub(super) struct Pieces {
     /// Whether the message is a stream without a final seal.
     pub(super) is_open: bool,
     is_shown: bool,
-    from: u64,
     user: Option<String>,
     credentials: Vec<String>,
     api: Option<ApiName>,
@@ -99,7 +96,6 @@ impl Pieces {
             keys,
             is_open,
             is_shown: query.is_shown,
-            from: query.from,
             user: query.user.clone(),
             credentials: query.credentials.clone(),
             api: query.api.clone(),
@@ -182,9 +178,6 @@ impl Pieces {
         let user = DoorUser::read(origin).ok().flatten();
         if !Door::is_in_node(links) || user.is_none_or(|it| it.id != id) {
             return Err(Missing::Lost);
-        }
-        if origin.time < self.from {
-            return Err(Missing::Forged);
         }
         let api = ApiName::in_origin(origin);
         let has_credential = match Attribution::of(links).and_then(|it| it.credential) {

@@ -95,7 +95,7 @@ impl KeyFile {
             self.has_existed = true;
             file.mark_as_used();
         }
-        let count = entries.as_ref().map_or(0, Vec::len);
+        let count = entries.iter().flatten().filter(|it| !it.is_removed_name()).count();
         let keys = entries.map(|entries| ApiKey::valid(entries, file.path().display()));
         self.has_invalid_entry = keys.as_ref().is_ok_and(|keys| keys.len() < count);
         let before =

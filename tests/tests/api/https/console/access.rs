@@ -88,7 +88,7 @@ fn a_reused_name_has_none_of_the_earlier_calls() {
     };
     console.call_as(&console.customer("bob"), "GET /first");
     remove(&[]);
-    let second = console.customer("bob");
+    let second = add_key(&console.scene.node, &["bob", "--same-user"]);
     let own = console.call_as(&second, "GET /second");
     let next = add_key(&console.scene.node, &["bob", "--next"]);
     remove(&["--old"]);

@@ -123,7 +123,8 @@ fn a_reload_a_new_key_and_another_plan_keep_the_days_count() {
     set_plan(node, "acme", "free");
     assert_eq!(exhaust(address, &with(&second, "GET /"), 10_000), 0);
     succeeds(node, &["api-key", "remove", "acme"]);
-    let third = customer(node, "acme", "gold");
+    let third = add_key(node, &["acme", "--same-user"]);
+    set_plan(node, "acme", "gold");
     let rest = exhaust(address, &with(&third, "GET /"), 40_000);
     // The day's bytes are refilled meanwhile, by far less than one call.
     assert!(fresh > 15 && (11 + rest).abs_diff(fresh) <= 1, "{rest} of {fresh}");
