@@ -85,6 +85,10 @@ spec:
             - {name: CMTPD_CONFIG, value: /etc/cmtpd/cmtpd.toml}
             # The volume's root belongs to root, and may have lost+found.
             - {name: CMTPD_DATA, value: /var/lib/cmtpd/node}
+            {{- if not (or $fleet (contains "CMTPD_CREATE_UNTIL" (toJson .Values.extraEnv))) }}
+            - name: CMTPD_CREATE_UNTIL
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-installed, key: create-until}}
+            {{- end }}
             {{- if or $cluster $stoppedPod }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -50,6 +50,8 @@ pub struct Joiner {
     client: MemberPort,
     /// The reasons for waiting.
     reasons: watch::Sender<Vec<String>>,
+    /// The reason why the machine must not found a cluster, if there is one.
+    only_joins: Option<String>,
     _lock: File,
 }
 
@@ -96,8 +98,15 @@ impl Joiner {
             port,
             client: client.map_err(at(data))?,
             reasons: watch::Sender::default(),
+            only_joins: None,
             _lock,
         }))
+    }
+
+    /// Makes the machine wait with `reason` if it would found a cluster.
+    #[doc(hidden)]
+    pub fn only_join(&mut self, reason: String) {
+        self.only_joins = Some(reason);
     }
 
     /// Returns a server that responds to every HTTP request with 503 and the reasons for waiting.
@@ -131,7 +140,10 @@ impl Joiner {
         tokio::spawn(self.port.clone().serve(self.responder.clone()));
         let added = loop {
             let reasons = match self.survey().await.step() {
-                Step::Found => break None,
+                Step::Found => match &self.only_joins {
+                    Some(reason) => vec![reason.clone()],
+                    None => break None,
+                },
                 Step::Join { node, leader } => match self.join(&node, &leader).await {
                     Ok(added) => break Some(added),
                     Err(reason) => vec![reason],

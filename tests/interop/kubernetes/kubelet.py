@@ -113,7 +113,10 @@ class Pod:
             variables = self.get("secrets", source["secretRef"]["name"])["data"]
             self.environment |= {name: base64.b64decode(text).decode() for name, text in variables.items()}
         for variable in self.container.get("env", []):
-            value = variable.get("value") or metadata[variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.")]
+            if source := variable.get("valueFrom", {}).get("configMapKeyRef"):
+                value = self.get("configmaps", source["name"])["data"][source["key"]]
+            else:
+                value = variable.get("value") or metadata[variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.")]
             self.environment[variable["name"]] = self.expand(value)
         self.connect()
         volumes = {volume["name"]: self.create_volume(kubelet.folder, volume) for volume in self.spec["volumes"]}

@@ -49,7 +49,7 @@ class Values(unittest.TestCase):
         shutil.copytree(CHART, parent / "charts/cmtpd")
         (parent / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
         rendered = run("helm", "template", "shop", parent, "--set=cmtpd.enabled=true,cmtpd.image.repository=cmtpd").stdout
-        self.assertEqual(set(re.findall('^  name: "?([-a-z]+)', rendered, re.MULTILINE)), {f"shop-cmtpd{it}" for it in ("", "-quic", "-pods", "-check")})
+        self.assertEqual(set(re.findall('^  name: "?([-a-z]+)', rendered, re.MULTILINE)), {f"shop-cmtpd{it}" for it in ("", "-quic", "-pods", "-check", "-installed")})
 
     def test_a_mistake_names_its_cause(self):
         for values, cause in [
@@ -122,6 +122,21 @@ class Pods(Release):
                 self.helm(VALUES, policies, mistake)
             self.assertIn(cause, kubelet.pod(self.namespace, "api-check").log.read_text())
         self.assertIs(self.pod(0), pod)
+
+    def test_a_lost_volume_starts_no_new_node(self):
+        self.helm(VALUES)
+        # A release of an earlier chart has no such ConfigMap. The upgrade creates one whose time has passed.
+        self.kubectl("delete", "configmap", "api-installed")
+        self.helm(VALUES)
+        old = self.pod(0)
+        self.kubectl("delete", "pvc", "data-api-0", "--wait=false")
+        self.kubectl("delete", "pod", "api-0")
+        until("the new pod exits", lambda: self.pod(0) is not old and self.pod(0).process.poll() is not None)
+        self.assertIn("has no node", self.pod(0).log.read_text())
+
+        run("helm", "uninstall", "api", "--namespace", self.namespace, "--cascade=foreground")
+        self.kubectl("wait", "--for=delete", "statefulset/api", "--timeout=100s")
+        self.helm(VALUES)
 
     def test_plain_http_is_on_port_80(self):
         self.helm(without_tls(VALUES), "service: {https: {type: ClusterIP}}")

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::cluster::{CONFIG, User};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
+const PAST: &str = "2000-01-01T00:00:00Z";
 
 /// A `cmtpd serve` whose variables configure it as a member.
 struct Machine {
@@ -193,7 +194,7 @@ fn a_member_that_has_lost_its_disk_joins_again() {
     user.body(&first.url("0xSW:0x001:color"), &["--data", "blue"]);
 
     first.lose_disk();
-    first.start();
+    first.set("CMTPD_CREATE_UNTIL", PAST).start();
     assert_eq!(id_at(&first.voters(3), &first.address()), Some(4));
     assert_eq!(first.did(), did);
     assert_eq!(user.body(&first.url("0xS:0x001:color"), &[]), "blue");
@@ -214,6 +215,23 @@ fn a_member_that_has_lost_its_disk_joins_again() {
     second.start();
     first.waits(&format!("{did} has no leader"));
     second.waits(&format!("{did} has no leader"));
+
+    // Nor do three, once the time for that has passed.
+    third.lose_disk();
+    third.start();
+    first.waits("has no node");
+}
+
+#[test]
+fn a_lost_disk_starts_no_new_node_after_the_time_for_that() {
+    let mut machine = Machine::at("");
+    machine.set("CMTPD_CREATE_UNTIL", "tomorrow").does_not_start("expected a time");
+    for time in ["2999-01-01T00:00:00Z", PAST] {
+        machine.set("CMTPD_CREATE_UNTIL", time).start();
+        until("the node serves", || machine.health().filter(|it| it.0.contains(" 200 ")));
+    }
+    machine.lose_disk();
+    machine.does_not_start("has no node");
 }
 
 #[test]

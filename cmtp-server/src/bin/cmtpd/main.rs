@@ -179,6 +179,7 @@ Environment:
   CMTPD_MEMBER_LISTEN       Local address of the member port
   CMTPD_JOIN_SECRET         The cluster's join secret, of at least 32 characters
   CMTPD_JOIN_SECRET_FILE    File with the join secret
+  CMTPD_CREATE_UNTIL        Time after which `serve` creates no new node or cluster
   CMTPD_SKIP_ARCHIVE_CHECK  If true, `serve` starts although it can't read its archive
   CMTPD_USE_PROXY           If true, external routes, identity providers, witnesses and spans use the proxy too
   HTTPS_PROXY               HTTP proxy for S3, ACME and timestamps; see docs/reference/upstreams.md

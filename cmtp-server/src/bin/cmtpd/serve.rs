@@ -20,10 +20,11 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::Https;
 use cmtp_server::{
-    ArchiveSettings, ArchiveState, Bound, Bus, Config, Http, Listener, Node, NodeError, Spans,
-    raise_descriptor_limit,
+    ArchiveSettings, ArchiveState, Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys,
+    Spans, raise_descriptor_limit,
 };
 use cmtp_spec::limits;
+use jiff::Timestamp;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -130,6 +131,11 @@ pub(crate) struct Serve {
     /// `cmtpd restore`.
     #[arg(long)]
     new_identity: bool,
+    /// Create no new node or cluster after this time, such as 2027-01-31T12:00:00Z [default: no limit]
+    ///
+    /// A lost disk then does not give callers another DID. An empty data directory can still join its cluster.
+    #[arg(long, value_name = "TIME", env = "CMTPD_CREATE_UNTIL")]
+    create_until: Option<String>,
     /// Start a single node or a cluster even if its archive cannot be read.
     ///
     /// Without this, the node waits for the storage. With it, an older copy of the data directory
@@ -190,10 +196,28 @@ impl Serve {
         served
     }
 
+    /// Returns the reason why the data directory must not get a new node, if it has none.
+    fn creation_error(&self, config: &Config) -> anyhow::Result<Option<String>> {
+        let Some(time) = joining::given(&self.create_until) else { return Ok(None) };
+        let time: Timestamp = time.parse().with_context(|| {
+            format!("--create-until {time}: expected a time such as 2027-01-31T12:00:00Z")
+        })?;
+        Ok((time < Timestamp::now() && !NodeKeys::is_in(&config.data)).then(|| {
+            format!(
+                "{} has no node, and --create-until allowed a new one only until {time}; run `cmtpd restore`. \
+                 For a new DID, set a later time, or uninstall the Helm chart and install it again",
+                config.data.display()
+            )
+        }))
+    }
+
     /// Opens a node that is no member of a cluster, and compares it with its archive.
-    async fn open(&self, config: &Config) -> Result<Node, NodeError> {
+    async fn open(&self, config: &Config) -> anyhow::Result<Node> {
         if !self.new_identity {
             Node::check_identity(config, !self.skip_archive_check).await?;
+        }
+        if let Some(error) = self.creation_error(config)? {
+            anyhow::bail!(error);
         }
         let node = Node::open(config).await?;
         node.check_archive().await?;

@@ -115,7 +115,7 @@ pub(super) async fn wait(
     }
 }
 
-fn given(flag: &Option<String>) -> Option<&str> {
+pub(super) fn given(flag: &Option<String>) -> Option<&str> {
     flag.as_deref().map(text::value).filter(|value| !value.is_empty())
 }
 

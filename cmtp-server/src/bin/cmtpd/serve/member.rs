@@ -36,7 +36,10 @@ pub(super) async fn serve(
     let (member, mut signals) = match joiner {
         // Until the journal is open, a stop signal kills the process.
         None => (open.await?, listen()?),
-        Some(joiner) => {
+        Some(mut joiner) => {
+            if let Some(reason) = options.creation_error(config)? {
+                joiner.only_join(reason);
+            }
             let mut signals = listen()?;
             if !joining::wait(joiner, config, &mut signals).await? {
                 return Ok(());
