@@ -1,14 +1,17 @@
 //! Warnings about the journal's disk: damage that a read has met, and low space.
 
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_base::files::{Existing, write_whole};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::node::Node;
 use crate::node::warnings::WarningSubject;
-use crate::storage::journal::{Disk, REPAIR_ADVICE};
+use crate::storage::journal::{Disk, Journal, REPAIR_ADVICE, UnreadableEntry};
 
 impl Node {
     /// Keeps these warnings up to date. Never returns.
@@ -19,7 +22,9 @@ impl Node {
         }
         loop {
             let journal = Arc::clone(&self.pipeline.ledger.journal);
-            let look = spawn_blocking(move || (journal.unreadable(), journal.reserve().disk()));
+            let file = self.data.join(DAMAGE);
+            let look =
+                spawn_blocking(move || (unreadable(&journal, &file), journal.reserve().disk()));
             if let Ok((unreadable, disk)) = look.await {
                 // [JRN-24]
                 let damage = unreadable.map(|it| {
@@ -31,6 +36,22 @@ impl Node {
             sleep(INTERVAL).await;
         }
     }
+}
+
+/// Returns an entry that is still unreadable. `file` keeps it across restarts, because no read may meet it again.
+fn unreadable(journal: &Journal, file: &Path) -> Option<UnreadableEntry> {
+    let stored = fs::read_to_string(file).ok();
+    let found = journal.unreadable().or_else(|| {
+        let (index, cause) = stored.as_ref()?.split_once(' ')?;
+        journal.recall_unreadable(index.parse().ok()?, cause);
+        journal.unreadable()
+    });
+    let _or_next_time = match found.as_ref().map(|it| format!("{} {}", it.index, it.cause)) {
+        text if text == stored => Ok(()),
+        Some(text) => write_whole(file, text.as_bytes(), Existing::Replace),
+        None => fs::remove_file(file),
+    };
+    found
 }
 
 fn low_space(Disk { free, size, free_inodes, inodes }: Disk) -> Option<String> {
@@ -50,6 +71,8 @@ fn low_space(Disk { free, size, free_inodes, inodes }: Disk) -> Option<String> {
     })
 }
 
+/// The file with the number of an unreadable entry, and the cause.
+const DAMAGE: &str = "unreadable";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Space is low below a tenth of the disk. On a large disk that would be months early, so there are absolute limits too.
 const LOW_SHARE: u64 = 10;

@@ -683,6 +683,13 @@ impl Journal {
         self.store.unreadable()
     }
 
+    /// Has [`Self::unreadable`] try an entry that an earlier run could not read.
+    pub(crate) fn recall_unreadable(&self, index: u64, cause: &str) {
+        if index < self.entries() {
+            self.store.set_unreadable(index, &io::Error::other(cause));
+        }
+    }
+
     /// Returns the health of the journal's disk.
     pub(crate) fn condition(&self) -> &Condition {
         &self.condition

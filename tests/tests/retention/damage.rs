@@ -388,6 +388,29 @@ async fn a_node_starts_from_the_backup_of_a_damaged_write_and_that_write_expires
 }
 
 #[tokio::test]
+async fn the_warning_about_damage_outlasts_a_restart_until_the_repair() {
+    // [JRN-24]
+    let mut damaged = Damaged::new();
+    let damage = damaged.of("records", |it| {
+        let content = it.hidden.content(&it.entry.seal).unwrap_or_default();
+        content.windows(9).any(|it| it == b"new-color")
+    });
+    damaged.apply(&damage);
+    assert!(damaged.start(&damage));
+    for _ in 0..2 {
+        until("the node names the file", async || damaged.scene.warns_of(&damage.stem())).await;
+        damaged.scene.stop();
+        damaged.scene.node.restart();
+    }
+    damaged.scene.stop();
+    damaged.repair(&damage);
+    damaged.scene.node.restart();
+    let file = damaged.scene.node.data().join("unreadable");
+    until("the node has read the entry", async || !file.exists()).await;
+    assert!(!damaged.scene.warns_of(&damage.stem()));
+}
+
+#[tokio::test]
 async fn a_zeroed_key_does_not_pass_for_an_erased_one() {
     // [JRN-24] [RET-7]
     let mut damaged = Damaged::new();

@@ -226,7 +226,7 @@ impl JournalStore {
         }
     }
 
-    fn set_unreadable(&self, index: u64, error: &io::Error) {
+    pub(crate) fn set_unreadable(&self, index: u64, error: &io::Error) {
         if !descriptors::ran_out(error) {
             *self.unreadable.lock() = Some(UnreadableEntry { index, cause: error.to_string() });
         }
