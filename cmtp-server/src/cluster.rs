@@ -13,6 +13,7 @@ mod admin;
 mod admission;
 mod archive_check;
 pub(crate) mod backup;
+mod baseline;
 mod certificate;
 mod control;
 mod cosign;
@@ -42,7 +43,9 @@ pub use crate::cluster::join_secret::JoinSecret;
 pub use crate::cluster::joining::{Joiner, is_joining};
 pub use crate::cluster::member::Member;
 pub use crate::cluster::member_config::MemberConfig;
-pub(crate) use crate::cluster::progress::{unconfirmed_members, wait_for_catch_up};
+pub(crate) use crate::cluster::progress::{
+    replaced_data_of_others, unconfirmed_members, wait_for_catch_up,
+};
 pub use crate::cluster::recover::{Recovered, Survivor};
 pub use crate::cluster::setup::{Enrolled, init, join};
 pub use crate::listeners::quic::client_port::ClientPort;

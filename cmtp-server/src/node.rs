@@ -19,6 +19,7 @@ pub(crate) mod recovery;
 mod reload;
 pub(crate) mod repair;
 pub(crate) mod repeat;
+pub(crate) mod replaced;
 pub(crate) mod replica;
 mod timestamps;
 pub(crate) mod warnings;

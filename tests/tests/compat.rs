@@ -71,54 +71,55 @@ fn cluster_format_1_opens() {
     let token = members[0].grant(&home.did, &["--read", "0xS:**"]);
     let get = ["call", &members[0].url("0xS:0x001:color"), "--token", &token, "--retry", "2m"];
     assert_eq!(stdout_of(home.command().args(get)).trim_end(), "green");
-    let first = start("1");
+    let member = &members[0];
     // An election can interrupt any command.
     let passes = |arguments: &[&str]| {
         until(&arguments.join(" "), || {
-            let output = first.cmtpd(arguments);
+            let output = member.cmtpd(arguments);
             eprint!("{}", output.err());
             output.status.success().then_some(())
         });
     };
     let needs_upgrade = |arguments: &[&str]| {
         until("the command asks for an upgrade", || {
-            let error = fails(&first, arguments);
+            let error = fails(member, arguments);
             eprint!("{error}");
-            error.contains("needs level 5; run `cmtpd cluster upgrade`").then_some(())
+            error.contains("needs level 5; run this release").then_some(())
         });
     };
     let level = || {
         until("the status has a level", || {
-            let status = first.cmtpd(&["cluster", "status", "--json"]).stdout;
+            let status = member.cmtpd(&["cluster", "status", "--json"]).stdout;
             serde_json::from_slice::<serde_json::Value>(&status).ok()?["level"].as_u64()
         })
     };
-    passes(&["cluster", "check"]);
-    // [CLU-31]
-    let add = ["member", "add", "ada", &home.did];
+    // [CLU-31] The release of member 1 is unknown.
+    let root = folder.join("1/node.key");
+    let add = ["member", "add", "ada", &home.did, "--root", root.to_str().unwrap()];
     needs_upgrade(&add);
     let file = folder.join("nats.toml");
     fs::write(&file, format!("{config}\n[[route]]\napi = 'tea'\nto = 'nats:tea'\n")).unwrap();
-    let apply_route = ["cluster", "apply", "--yes", "--config", file.to_str().unwrap()];
+    let apply_route = ["cluster", "apply", "--yes", "--force", "--config", file.to_str().unwrap()];
     needs_upgrade(&apply_route);
-    write_peer(first.data(), "bank", &home.did, "", "");
+    write_peer(member.data(), "bank", &home.did, "", "");
     let apply = ["cluster", "apply", "--yes"];
     needs_upgrade(&apply);
     assert!(level() < 5);
     // [WHD-13] A write without a route is masked too.
-    let writer = first.grant(&home.did, &["--write", "0xS:**"]);
+    let writer = member.grant(&home.did, &["--write", "0xS:**"]);
     let is_masked = |mark: &str| {
-        let url = first.url("0xSW:nowhere:login");
+        let url = member.url("0xSW:nowhere:login");
         let body = format!("{mark}&pwd=hunter2");
         until("the journal has the call", || {
             home.cmtp(["call", url.as_str(), "--token", writer.as_str(), "--data", body.as_str()]);
-            is_masked_in(&first, mark)
+            is_masked_in(member, mark)
         })
     };
     assert!(!is_masked("before-the-upgrade"));
     // [CLU-22]
-    passes(&["cluster", "upgrade"]);
-    assert_eq!(level(), 6);
+    let _first = start("1");
+    until("the leader raises the level", || (level() == 6).then_some(()));
+    passes(&["cluster", "check"]);
     assert!(is_masked("after-the-upgrade"));
     passes(&add);
     passes(&apply);

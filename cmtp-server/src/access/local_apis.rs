@@ -9,7 +9,7 @@ use cmtp_policy::{Policies, PolicyError, derived, read_policy_folder};
 ///
 /// The added file is journalled with the others, so auditors reach the same decisions. It is never
 /// written to `dir`, where it would stay in force after the node moves to a public address.
-pub(super) fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, PolicyError> {
+pub(crate) fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, PolicyError> {
     let own = Policies::load(dir)?;
     let is_named = |api: &ApiName| {
         let root = api.root().to_string();

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, KeyList, Mark, PolicyFiles, Verified};
 use futures::future::join_all;
 use serde::Serialize;
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use similar::TextDiff;
 use tokio::time::sleep;
 
+use crate::cluster::baseline::{Baseline, own_parts};
 use crate::cluster::control::{Control, LeaderCommand, LeaderKeys};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::MemberFile;
@@ -32,7 +34,7 @@ use crate::storage::cluster::{ClusterStatus, MemberStatus, MembershipError, Peer
 /// [`ClusterError`], which names the cause.
 pub struct Admin {
     port: MemberPort,
-    own: Peer,
+    pub(super) own: Peer,
 }
 
 /// A change of the configuration, the policies and the peers that has not been applied yet.
@@ -40,6 +42,10 @@ pub struct Admin {
 pub struct Plan {
     current: SharedSettings,
     new: SharedSettings,
+    baseline: Baseline,
+    /// The first part that the plan changes, although this machine lacks its last change.
+    outdated: Option<&'static str>,
+    own: [Option<String>; 3],
 }
 
 /// The result of comparing one member with the others.
@@ -139,7 +145,11 @@ impl Admin {
                 new.config = with_api_keys(&new.config, &keys).map_err(NodeError::from)?;
             }
         }
-        Ok(Plan { current, new })
+        let baseline = Baseline::of(&config.data);
+        let own = own_parts(config, has_config);
+        baseline.record(&current, &own);
+        let outdated = changes(&current, &new).find(|it| !baseline.has(it.part, &it.current));
+        Ok(Plan { outdated: outdated.map(|it| it.part), current, new, baseline, own })
     }
 
     /// [DOR-25] Returns the API keys of each public API, and of each API that once was.
@@ -174,13 +184,18 @@ impl Admin {
     }
 
     /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
-    /// the members that could not be asked.
-    pub async fn apply(&self, Plan { current, new }: Plan) -> Result<Vec<u64>, ClusterError> {
+    /// the members that could not be asked. Fails if that might undo a change from another machine.
+    pub async fn apply(&self, plan: Plan) -> Result<Vec<u64>, ClusterError> {
+        let Plan { current, new, baseline, outdated, own } = plan;
         self.status()
             .await?
             .check_level()
             .map_err(io::Error::other)
             .map_err(ClusterError::Request)?;
+        // [CLU-50]
+        if let Some(part) = outdated {
+            return Err(ClusterError::Outdated(part));
+        }
         let mut unasked = Vec::new();
         for (id, result) in self.ask_all::<()>(&Control::CheckSettings(new.clone())).await? {
             match result {
@@ -188,10 +203,12 @@ impl Admin {
                 checked => checked.map_err(|source| ClusterError::Rejected { id, source })?,
             }
         }
-        let is_applied: bool = self
-            .command(LeaderCommand::Apply { settings: new, replaces: current.digest() })
-            .await?;
-        if is_applied { Ok(unasked) } else { Err(ClusterError::Conflict("settings")) }
+        let apply = LeaderCommand::Apply { settings: new.clone(), replaces: current.digest() };
+        if !self.command::<bool>(apply).await? {
+            return Err(ClusterError::Conflict("settings"));
+        }
+        baseline.record(&new, &own);
+        Ok(unasked)
     }
 
     /// Has each member verify its records. Compares its journal and its services' rows with those that
@@ -293,7 +310,7 @@ impl Admin {
         Err(ClusterError::NoLeader)
     }
 
-    async fn ask_all<T: DeserializeOwned>(
+    pub(super) async fn ask_all<T: DeserializeOwned>(
         &self,
         request: &Control,
     ) -> Result<Vec<(u64, io::Result<T>)>, ClusterError> {
@@ -315,23 +332,42 @@ fn api_keys_in(settings: &SharedSettings) -> Result<ApiKeysByApi, ConfigError> {
 impl Plan {
     /// Returns the change as a unified diff, which is empty if nothing changes.
     pub fn diff(&self) -> String {
-        let parts = |it: &SharedSettings| {
-            [shared_part(&it.config), policy_text(&it.policy), peers_text(it)]
-        };
-        let pairs = parts(&self.current).into_iter().zip(parts(&self.new));
-        let diff = |(name, (current, new)): (&str, (String, String))| {
-            let (old_name, new_name) = (format!("{name} in force"), format!("new {name}"));
+        let diff = |Change { part, current, new }| {
             TextDiff::from_lines(&current, &new)
                 .unified_diff()
-                .header(&old_name, &new_name)
+                .header(&format!("{part} in force"), &format!("new {part}"))
                 .to_string()
         };
-        ["configuration", "policies", "peers"].into_iter().zip(pairs).map(diff).collect()
+        changes(&self.current, &self.new).map(diff).collect()
+    }
+
+    /// Lets the plan replace settings that this machine's files have never matched.
+    pub const fn force(&mut self) {
+        self.outdated = None;
     }
 }
 
+/// The two texts of a part that changes.
+struct Change {
+    part: &'static str,
+    current: String,
+    new: String,
+}
+
+fn changes(current: &SharedSettings, new: &SharedSettings) -> impl Iterator<Item = Change> + use<> {
+    let all = PARTS.into_iter().zip(parts_of(current)).zip(parts_of(new));
+    all.map(|((part, current), new)| Change { part, current, new })
+        .filter(|it| it.current != it.new)
+}
+
+/// Returns the text of each of the [`PARTS`].
+pub(super) fn parts_of(settings: &SharedSettings) -> [String; 3] {
+    let peers = settings.peer_list().unwrap_or_default();
+    [shared_part(&settings.config), policy_text(&settings.policy), peers_text(&peers)]
+}
+
 /// Returns the files of a `policy` entry as one text, each under its name.
-fn policy_text(listing: &[u8]) -> String {
+pub(super) fn policy_text(listing: &[u8]) -> String {
     let files = PolicyFiles::from_listing(listing).unwrap_or_default();
     let file =
         |(name, text): (&str, &Bytes)| format!("// {name}\n{}\n", String::from_utf8_lossy(text));
@@ -339,9 +375,9 @@ fn policy_text(listing: &[u8]) -> String {
 }
 
 /// Returns the files of the peers as one text, each under its path.
-fn peers_text(settings: &SharedSettings) -> String {
+pub(super) fn peers_text(list: &PeerList) -> String {
     let mut text = String::new();
-    for mut peer in settings.peer_list().unwrap_or_default().peers().iter().cloned() {
+    for mut peer in list.peers().iter().cloned() {
         let (name, policies) = (mem::take(&mut peer.name), mem::take(&mut peer.policies));
         text += &format!("# {name}/peer.toml\n{}\n", toml::to_string(&peer).unwrap_or_default());
         text.extend(policies.iter().map(|(file, policy)| format!("// {name}/{file}\n{policy}\n")));
@@ -349,6 +385,8 @@ fn peers_text(settings: &SharedSettings) -> String {
     text
 }
 
+/// The parts of the settings, each of which is replaced as a whole.
+pub(super) const PARTS: [&str; 3] = ["configuration", "policies", "peers"];
 /// Time that a command waits for a leader: enough for a hand-over and a repeated election.
 const LEADER_WAIT: Duration = Duration::from_secs(15);
 const LEADER_POLL: Duration = Duration::from_millis(100);

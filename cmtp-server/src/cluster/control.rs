@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::cluster::address_change::AddressChange;
@@ -23,6 +24,7 @@ use crate::listeners::quic::member::{MemberHandler, MemberPort, MemberRequest};
 use crate::listeners::quic::relay::RelayHub;
 use crate::node::epoch::SharedSettings;
 use crate::node::keys::CHECKPOINT_WAIT;
+use crate::node::replaced::replaced_data;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
@@ -50,6 +52,8 @@ pub(super) enum Control {
     ServesHosts(Vec<String>),
     /// `Option<LastEntry>`: `None` unless the member knows that its journal is no older copy.
     LastEntry,
+    /// `Vec<PathBuf>`: the member's data from before a restore.
+    ReplacedData,
     /// A command for the leader. `Option` of its response, or `None` from another member.
     Leader(LeaderCommand),
 }
@@ -155,6 +159,10 @@ impl MemberState {
             Control::UnreachableRoutes => json!(self.unreachable_routes().await?),
             Control::ServesHosts(hosts) => json!(self.serves_hosts(&hosts)),
             Control::LastEntry => json!(self.last_current_entry().await?),
+            Control::ReplacedData => {
+                let data = self.standby.local.data.clone();
+                serde_json::to_value(spawn_blocking(move || replaced_data(&data)).await??)?
+            }
             Control::Leader(command) => {
                 match self.leading().filter(|it| it.successor.borrow().is_none()) {
                     Some(leadership) => self.command(&leadership, command).await?,

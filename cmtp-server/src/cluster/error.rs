@@ -105,6 +105,11 @@ pub enum ClusterError {
         "the cluster's {0} changed in the meantime, so nothing was done; run the command again"
     )]
     Conflict(&'static str),
+    /// This machine's files may lack the last change of this part of the settings.
+    #[error(
+        "this machine's files may lack the last change of the cluster's {0}, so nothing was changed; run the command on the member that made that change, or check the difference and pass --force"
+    )]
+    Outdated(&'static str),
     /// The leadership did not move.
     #[error(
         "the leader has not changed as requested; see `cmtpd cluster status` and the members' logs"

@@ -5,13 +5,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::cluster::member::MemberState;
 use crate::config::LOG;
 use crate::listeners::monitoring::Pages;
+use crate::node::archive::ArchiveState;
+use crate::node::warnings::WarningSubject;
 use crate::node_keys::NodeKeys;
-use crate::storage::cluster::{ProblemKind, REMOVED, Role};
+use crate::storage::cluster::{LEVEL, ProblemKind, REMOVED, Role};
 
 impl MemberState {
     /// Returns a warning if the cluster stores content that this member's own file would withhold.
@@ -47,6 +50,33 @@ impl MemberState {
         let behind = own.is_none_or(|own| own.catching_up).then(|| CATCHING_UP.to_owned());
         let troubles = [problem.or_else(|| self.leaderless_trouble()), behind];
         troubles.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    /// Keeps the warnings up to date that a change of leader must not end. Never returns.
+    pub(super) async fn keep_warnings(&self) {
+        loop {
+            let status = self.consensus.status();
+            let older = status.members.iter().find(|it| it.level.is_some_and(|it| it < LEVEL));
+            let older = older.filter(|_| status.level < LEVEL).map(|it| {
+                format!("the cluster masks no passwords until member {} runs this release", it.id)
+            });
+            self.standby.set_warning(WarningSubject::FormatLevel, older);
+            // [PRU-11] Only the member that has seen the loss knows of it. As the leader, it checks the archive.
+            let file = ArchiveState::of(&self.standby.local.data).lost_entries_file();
+            let is_leading = self.leading().is_some();
+            let read = move || {
+                (!is_leading && file.metadata().is_ok_and(|it| it.len() > 0)).then(|| {
+                    format!(
+                        "when this member led, the archive had lost the pruned entries in {}; restore the objects, and delete that file",
+                        file.display()
+                    )
+                })
+            };
+            if let Ok(lost) = spawn_blocking(read).await {
+                self.standby.set_warning(WarningSubject::LostEntries, lost);
+            }
+            sleep(LOG_INTERVAL).await;
+        }
     }
 
     /// [CLU-38] Logs each problem of a member when it starts and when it ends. Never returns.

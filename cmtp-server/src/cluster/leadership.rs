@@ -89,7 +89,7 @@ impl MemberState {
             () = node.keep_leading() => None,
             () = self.find_superseded(epoch, node) => None,
             _ended = epoch.keep_roster() => None,
-            () = self.keep_roster_noted(node) => None,
+            () = self.keep_roster_noted(epoch, node) => None,
             better = find_better_leader(epoch) => Some(announce(better)),
             better = self.find_better_connected(epoch, node) => Some(announce(better)),
             better = self.find_better_certified(epoch, node) => Some(announce(better)),
@@ -132,9 +132,11 @@ impl MemberState {
             timeout(ELECTION_WAIT, role.wait_for(|it| matches!(it, Role::Follower(_)))).await;
     }
 
-    /// [CLU-29] Journals each new roster. Never returns.
-    async fn keep_roster_noted(&self, node: &Node) {
+    /// [CLU-29] Journals each new roster and format level. Never returns.
+    async fn keep_roster_noted(&self, epoch: &Epoch, node: &Node) {
         loop {
+            // [CLU-22] A lower level masks no passwords, so this must not wait for an operator.
+            let _or_next_time = epoch.upgrade().await;
             let roster = self.roster_note();
             if self.standby.noted_members() != Some(Digest::of(&roster))
                 && let Err(error) = node.note_members(&roster).await

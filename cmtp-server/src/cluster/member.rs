@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::builtin::consensus::cosigner_name;
 use crate::cluster::archive_check::Currency;
+use crate::cluster::baseline::Baseline;
 use crate::cluster::certificate::CertificateCheck;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::health::LEADER_WAIT;
@@ -35,7 +36,8 @@ use crate::node::backup::is_copy;
 use crate::node::epoch::Standby;
 use crate::service::Services;
 use crate::storage::cluster::{
-    BootClock, Consensus, Directory, LEVEL, MARK, Peer, Platform, Role, Settings, lost_files,
+    BootClock, Consensus, Directory, LEVEL, MARK, Origin, Peer, Platform, Role, Settings,
+    lost_files,
 };
 use crate::storage::journal::JournalReport;
 
@@ -133,6 +135,10 @@ impl Member {
         let started_flag = started_flag(data);
         if started_flag.exists() && !directory.join(MARK).exists() {
             return Err(at(&directory)(lost_files()));
+        }
+        // [CLU-50] Until now, only this machine could change the settings.
+        if file.origin == Origin::First && !started_flag.exists() {
+            Baseline::of(data).record_all(&standby.settings()?);
         }
         let mut builder = Builder::new_multi_thread();
         let built = builder.worker_threads(1).thread_name("cmtpd-raft").enable_all().build();
@@ -289,6 +295,8 @@ impl Member {
             () = self.state.keep_checking_journal() => None,
             () = standby.replica.keep_clean(consensus) => None,
             () = self.state.keep_pruned() => None,
+            () = self.state.keep_baseline() => None,
+            () = self.state.keep_warnings() => None,
             reason = consensus.failed() => Some(reason),
             reason = standby.replica.journal().failed() => Some(reason),
             Ok(reason) = failure.wait_for(Option::is_some) => reason.clone(),

@@ -1,16 +1,16 @@
 //! A member's progress, for commands that read its data directory from another process.
 
 use std::panic::resume_unwind;
-use std::path::Path;
-use std::thread;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{io, thread};
 
 use serde::de::IgnoredAny;
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cluster::admin::Admin;
-use crate::cluster::control::LeaderCommand;
+use crate::cluster::control::{Control, LeaderCommand};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{MemberFile, has_started, raft_directory};
 use crate::node::lag::LagError;
@@ -51,6 +51,21 @@ pub(crate) fn unconfirmed_members(data: &Path, note: u64) -> Result<Vec<u64>, Cl
         }
     })
 }
+
+/// [ERA-13] Asks each other member for its data from before a restore.
+///
+/// # Errors
+/// [`ClusterError`] if the member in `data` is not running.
+pub(crate) fn replaced_data_of_others(data: &Path) -> Result<Vec<Replaced>, ClusterError> {
+    Admin::blocking(data, async |admin| {
+        let mut all = admin.ask_all(&Control::ReplacedData).await?;
+        all.retain(|(id, _)| *id != admin.own.id);
+        Ok(all)
+    })
+}
+
+/// A member, and its response.
+type Replaced = (MemberId, io::Result<Vec<PathBuf>>);
 
 /// [CLU-47] Returns whether `data` belongs to a member that joined, and has not finished its first
 /// copy of the journal. The snapshot that ends the copy is its first applied record.

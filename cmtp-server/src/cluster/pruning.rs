@@ -26,16 +26,7 @@ impl MemberState {
             }
             known.lock().1.clone()
         };
-        let last = Mutex::new(None);
-        let warn = |warning: Option<String>| {
-            let is_new = std::mem::replace(&mut *last.lock(), warning.clone()) != warning;
-            match &*self.leadership.borrow() {
-                Some(it) => it.node.set_warning(WarningSubject::Pruning, warning),
-                None => {
-                    warning.filter(|_| is_new).into_iter().for_each(|it| tracing::warn!("{it}"))
-                }
-            }
-        };
+        let warn = |warning| self.standby.set_warning(WarningSubject::Pruning, warning);
         // Only the leader writes to the archive.
         let repair = |part| {
             if let Some(it) = &*self.leadership.borrow() {

@@ -186,6 +186,9 @@ pub enum Failure {
         .0.display()
     )]
     ReplacedData(PathBuf),
+    /// Another member of the cluster has such data, or may have it.
+    #[error("member {0}: {1}")]
+    Member(u64, String),
 }
 
 /// The reason that an erasure is not known to be complete.

@@ -84,6 +84,7 @@ impl<'a> CheckedSelection<'a> {
                 return Ok(outcome);
             }
         }
+        outcome.begin();
         let results = runtime.block_on(self.erase_messages())?;
         for (message, result) in self.messages.into_iter().zip(results) {
             match result {

@@ -1,15 +1,19 @@
 //! The result of an erasure, and the wait for a cluster's members and for the archive.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use cmtp_codec::Digest;
 
 use crate::builtin::evidence::erase::Erased;
 use crate::cluster;
-use crate::cluster::restore::replaced_data;
 use crate::erasure::Erasure;
 use crate::erasure::archive::{is_archived, wait_for_archive};
 use crate::erasure::error::{Failure, WaitError};
 use crate::erasure::program::Notice;
 use crate::erasure::subject::Subject;
+use crate::node::replaced::replaced_data;
 
 /// The messages that the node has erased.
 #[must_use = "only `wait` says whether the erasure is complete"]
@@ -26,6 +30,22 @@ pub struct Outcome<'a> {
 impl<'a> Outcome<'a> {
     pub(super) const fn new(erasure: &'a Erasure<'a>, earlier: Option<u64>) -> Self {
         Self { erasure, erased: Vec::new(), earlier, failures: Vec::new(), unmatched: None }
+    }
+
+    /// [CLU-48] Notes that the subject has messages. Once they are erased, only the note tells it from a misspelled one.
+    pub(super) fn begin(&self) {
+        if let Some(note) = self.note() {
+            let _repetition_fails = fs::write(note, []);
+        }
+    }
+
+    /// Returns the file that exists until the subject's erasure is confirmed. Its name is too short to reveal
+    /// the subject.
+    fn note(&self) -> Option<PathBuf> {
+        let Erasure { options, data, is_member, .. } = self.erasure;
+        let subject = options.subject.as_ref().filter(|_| *is_member || is_archived(data))?;
+        let digest = Digest::of(subject.text.as_bytes()).to_string();
+        Some(data.join(format!("erasing-{digest:.4}")))
     }
 
     pub(super) fn add(&mut self, erased: Erased) {
@@ -55,13 +75,37 @@ impl<'a> Outcome<'a> {
         // [ERA-13] That data may be damaged, and a new entry would add to a history that has ended.
         let replaced = replaced_data(self.erasure.data)?;
         self.failures.extend(replaced.into_iter().map(Failure::ReplacedData));
+        if confirmed.is_ok() && cluster::has_started(self.erasure.data) {
+            self.check_other_members()?;
+        }
         if self.failures.is_empty() {
-            return confirmed;
+            confirmed?;
+            let was_begun = self.note().is_some_and(|note| fs::remove_file(note).is_ok());
+            return match self.unmatched {
+                Some(subject) if !was_begun => Err(WaitError::NoMatch(subject.text.clone())),
+                _ => Ok(()),
+            };
         }
         if let Err(error) = &confirmed {
             self.erasure.program.notify(Notice::Unconfirmed(error));
         }
         Err(WaitError::Incomplete(self.failures))
+    }
+
+    /// [ERA-13] Adds a failure for each other member that may have data from before a restore.
+    fn check_other_members(&mut self) -> Result<(), WaitError> {
+        for (id, replaced) in cluster::replaced_data_of_others(self.erasure.data)? {
+            let causes = match replaced {
+                Ok(paths) => Vec::from_iter(
+                    paths.into_iter().map(|it| Failure::ReplacedData(it).to_string()),
+                ),
+                Err(error) => vec![format!(
+                    "can't ask it for data from before a restore ({error}); run this again once it runs this release"
+                )],
+            };
+            self.failures.extend(causes.into_iter().map(|cause| Failure::Member(id, cause)));
+        }
+        Ok(())
     }
 
     /// [CLU-48] Handles a subject without messages. Succeeds only if a cluster has an earlier erasure,

@@ -52,6 +52,8 @@ pub(super) struct Counters {
     pub(super) journal: JournalMetrics,
     pub(super) bus: BusMetrics,
     pub(super) audit: AuditMetrics,
+    /// The warnings of a cluster's member, which outlast its epochs.
+    pub(super) member_warnings: Arc<Warnings>,
     started: StartTime,
 }
 
@@ -163,6 +165,7 @@ impl Monitor {
     /// Returns the active warnings, one sentence each.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut all = self.warnings.lines();
+        all.extend(self.counters.member_warnings.lines());
         all.extend(self.counters.bus.troubles.lines());
         all.extend(self.pipeline.live().issuers.troubles());
         all.extend(self.pipeline.live().routes.warnings());
@@ -291,7 +294,8 @@ impl Standby {
 
     /// Returns the warnings of a member that does not lead, one sentence each.
     pub(crate) fn warnings(&self, cluster: &Consensus) -> Vec<String> {
-        let mut all = self.counters.bus.troubles.lines();
+        let mut all = self.counters.member_warnings.lines();
+        all.extend(self.counters.bus.troubles.lines());
         all.extend(journal_trouble(self.replica.journal()));
         all.extend(clock_warning(self.replica.journal()));
         all.extend(cluster.status().warnings());

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::node::Node;
+use crate::node::epoch::Standby;
 
 /// The active warnings, at most one per subject.
 #[derive(Debug, Default)]
@@ -48,12 +49,18 @@ pub(crate) enum WarningSubject {
     Damage,
     /// Erased keys that have come back in the archive.
     ErasedKeys,
+    /// A fleet's erasure that the node cannot finish.
+    Erasure,
+    /// A cluster's format level.
+    FormatLevel,
     /// Objects of the archive in a cold storage class.
     FrozenObjects,
     /// The HTTPS listener.
     Https,
     /// The keys in the data directory.
     Keys,
+    /// The pruned entries that the archive had lost when this member led.
+    LostEntries,
     /// The session that the node opens with itself.
     OwnSession,
     /// The directory of peers.
@@ -85,12 +92,7 @@ impl Node {
 
     /// Sets or clears the warning for `subject`, and logs when it appears or disappears.
     pub(crate) fn set_warning(&self, subject: WarningSubject, warning: Option<String>) {
-        let before = self.monitor.warnings.set(subject, warning.clone());
-        match (before, warning) {
-            (None, Some(warning)) => tracing::warn!("{warning}"),
-            (Some(before), None) => tracing::info!("resolved: {before}"),
-            _ => {}
-        }
+        self.monitor.warnings.set_and_log(subject, warning);
     }
 
     /// Publishes the state of the HTTPS listener.
@@ -116,7 +118,22 @@ impl Node {
     }
 }
 
+impl Standby {
+    /// Like [`Node::set_warning`], for a warning that lasts whether the member leads or follows.
+    pub(crate) fn set_warning(&self, subject: WarningSubject, warning: Option<String>) {
+        self.counters.member_warnings.set_and_log(subject, warning);
+    }
+}
+
 impl Warnings {
+    fn set_and_log(&self, subject: WarningSubject, warning: Option<String>) {
+        match (self.set(subject, warning.clone()), warning) {
+            (None, Some(warning)) => tracing::warn!("{warning}"),
+            (Some(before), None) => tracing::info!("resolved: {before}"),
+            _ => {}
+        }
+    }
+
     /// Sets or clears the warning for `subject`, and returns the previous one.
     fn set(&self, subject: WarningSubject, warning: Option<String>) -> Option<String> {
         match warning {

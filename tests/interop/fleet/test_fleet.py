@@ -220,6 +220,35 @@ class Identity(Fleet):
             self.assertRaises(ConnectionRefusedError, outsider.call, self.ada)
         self.assertEqual([it["state"] for it in self.status()["nodes"]], ["running", "waiting", "waiting"])
 
+    def test_the_address_of_a_node_is_not_enough_to_join(self):
+        # [FLT-12]
+        self.start(1)
+        outsider = self.add_node()
+        outsider.line.cut(rb"^(PUT|DELETE) ")
+        outsider.launch()
+        until("the outsider responds at its address", outsider.health)
+        self.assertNotIn("certified", self.maintain().stdout)
+        self.assertEqual([it["state"] for it in self.status()["nodes"]], ["running"])
+        self.assertRaises(ConnectionRefusedError, outsider.call, self.ada)
+
+    def test_an_erasure_stays_open_while_a_node_has_replaced_data(self):
+        # [ERA-13]
+        [node] = self.start(1)
+        node.call(self.ada)
+        node.cmtpd("backup", self.folder / "backup")
+        node.stop()
+        node.cmtpd("restore", self.folder / "backup")
+        node.start().wait_for_archive()
+        self.api_key("remove", "ada")
+        self.distribute_keys()
+        self.erase_ada()
+        self.wait_for_problems("has data from before a restore", "has not done erasure")
+        self.assertIn("before-restore-", node.health())
+        [replaced] = node.data.glob("before-restore-*")
+        shutil.rmtree(replaced)
+        self.wait_until_closed()
+        self.assertEqual([it["messages"] for it in self.status()["erasures"]], [1])
+
     def test_new_nodes_and_erasures_wait_for_the_job_and_calls_do_not(self):
         [node] = self.start(1)
         self.add_node().launch()

@@ -130,10 +130,14 @@ fn a_repeated_erasure_names_the_members_that_have_not_finished() {
     }
     cluster[2].restart();
     cluster.command(&["cluster", "check"]);
-    for (id, selector) in [1, 2].into_iter().zip(selectors) {
-        let output = cluster[id].cmtpd(&erase(selector));
-        output.succeeded();
-        assert!(output.err().contains("every member has completed"), "{output:?}");
+    let error = fails(&cluster[1], &erase(["--of", "0xS:0x001:misspelled"]));
+    assert!(error.contains("no message matches"), "{error}");
+    for selector in selectors {
+        // Only the repetition of an unconfirmed erasure succeeds without a match.
+        for (id, code) in [(2, 1), (1, 0), (1, 1)] {
+            let error = cluster[id].cmtpd(&erase(selector)).exited(code).err();
+            assert!(error.contains("every member has completed"), "{error}");
+        }
     }
 
     // A member that lacks a message must not confirm that none is left.
@@ -144,6 +148,69 @@ fn a_repeated_erasure_names_the_members_that_have_not_finished() {
         Some(cluster[2].cmtpd(&erase(selectors[0]))).filter(|it| it.status.success())
     });
     assert!(output.out().contains("forgotten"), "{output:?}");
+}
+
+#[test]
+fn an_erasure_names_the_replaced_data_of_every_member() {
+    // [ERA-13]
+    let cluster = with_learner();
+    let root = cluster.root();
+    let erase = ["erase", "--forget", "--yes", "--root", &root, "--of", "0xS:0x001:secret"];
+    for (holder, operator) in [(1, 2), (2, 1)] {
+        let replaced = cluster[holder].data().join("before-restore-20270101T000000.000Z");
+        fs::create_dir(&replaced).unwrap();
+        User::new(&cluster[1]).body(&cluster.url("0xSW:0x001:secret"), &["--data", "blue"]);
+        // The second run matches nothing.
+        for _ in 0..2 {
+            let error = fails(&cluster[operator], &erase);
+            assert!(error.contains(&format!("member {holder}: {}", replaced.display())), "{error}");
+        }
+        fs::remove_dir(replaced).unwrap();
+        succeeds(&cluster[operator], &erase);
+    }
+}
+
+#[test]
+fn older_files_do_not_undo_a_change_from_another_member() {
+    // [CLU-50]
+    let cluster = with_learner();
+    let peer = Home::new().did;
+    let write = |part: &str, id: u64, version: &str| match part {
+        "policies" => write_policies(&cluster[id], &format!("{ALL} // {version}")),
+        "peers" => {
+            write_peer(cluster[id].data(), "shop", &peer, "", &format!("{ALL} // {version}"))
+        }
+        _ => {
+            let config = format!("{CONFIG}[names]\n{version} = \"0xS:echo\"\n");
+            fs::write(cluster[id].data().join("cmtpd.toml"), config).unwrap();
+        }
+    };
+    let apply = |id: u64, option: &[&str]| {
+        let file = cluster[id].data().join("cmtpd.toml");
+        let apply = ["cluster", "apply", "--yes", "--config", file.to_str().unwrap()];
+        cluster[id].cmtpd(&[&apply[..], option].concat())
+    };
+    let is_rejected = |id: u64, part: &str| {
+        let error = apply(id, &[]).exited(1).err();
+        assert!(error.contains(&format!("last change of the cluster's {part}")), "{error}");
+    };
+    for part in ["configuration", "policies", "peers"] {
+        write(part, 2, "older");
+        write(part, 1, "newer");
+        apply(1, &[]).succeeded();
+        is_rejected(2, part);
+        // An edit does not make older files current.
+        write(part, 2, "edited");
+        is_rejected(2, part);
+
+        write(part, 2, "newer");
+        assert!(apply(2, &[]).succeeded().out().contains("already has"));
+        write(part, 2, "newest");
+        apply(2, &[]).succeeded();
+        is_rejected(1, part);
+        apply(1, &["--force"]).succeeded();
+        write(part, 2, "newer");
+    }
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Status, `/healthz`, metrics and logs when a member has a problem.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
 
+use cmtp_tests::clock::Clock;
 use cmtp_tests::cluster::{Cluster, fails};
 use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, Running, http};
@@ -29,6 +31,30 @@ fn hung_disks_are_named() {
     let status = await_status(&cluster[1], "1 of 3 voters are reachable");
     status.exited(1);
     leader.shows("/healthz", &[" 503 ", "only 1 of 3 voters work"]);
+}
+
+#[test]
+fn a_warning_outlasts_a_change_of_leader() {
+    // [PRU-11]
+    let clock = Clock::new();
+    let config = format!("{CONFIG}[retention]\nage = \"3h\"\nlog-age = \"2d\"\n");
+    let mut cluster = Cluster::with_clock(&config, 3, &clock);
+    let ports = cluster.restart_with_ports(&format!("{config}[http]\nlisten = \"127.0.0.1:PORT\""));
+    let member =
+        |id: u64| Watched { port: ports[&id].rsplit(':').next().unwrap().parse().unwrap() };
+    cluster.command(&["cluster", "transfer", "1"]);
+    let lost = cluster[1].data().join("s3/lost-entries");
+    fs::create_dir_all(lost.parent().unwrap()).unwrap();
+    fs::write(&lost, "0-9\n").unwrap();
+    clock.set("+48h");
+    member(1).shows("/healthz", &["pruning is late"]);
+
+    cluster.command(&["cluster", "transfer", "2"]);
+    member(1).shows("/healthz", &["pruning is late", "had lost the pruned entries"]);
+    member(1).shows("/metrics", &["cmtpd_warnings 2\n"]);
+    member(2).shows("/healthz", &["pruning is late"]);
+    fs::remove_file(lost).unwrap();
+    member(1).shows("/metrics", &["cmtpd_warnings 1\n"]);
 }
 
 #[test]

@@ -24,13 +24,13 @@ fn members_are_upgraded_one_at_a_time() {
     let upstream = Upstream::start();
     let mut scene = Scene::start(&released, &upstream);
 
-    // An operator can go back until the last step.
+    // An operator can go back until the last member has the new release.
     scene.install(3, &binary("cmtpd"));
     scene.install(3, &released);
     for id in [3, 2, 1] {
         scene.install(id, &binary("cmtpd"));
     }
-    scene.cluster.command(&["cluster", "upgrade"]);
+    until("the level is raised", || (scene.cluster.status()["level"] == 6).then_some(()));
     let root = scene.cluster.root();
     scene.cluster.command(&["member", "add", "ada", &Home::new().did, "--root", &root]);
     scene.call_each_member();

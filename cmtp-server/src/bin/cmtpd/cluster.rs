@@ -131,6 +131,9 @@ enum Command {
     /// whether it can use the new ones, and commits them. Without --config, the configuration is
     /// unchanged. The policies or peers are unchanged if this machine has no directory for them.
     ///
+    /// The command fails if this machine's files have never matched the settings that they would
+    /// replace, because it could undo a change from another member.
+    ///
     /// Each member has its own listen, threads, data, bus, `[http]`, `[https]`, `[limits]`, `[policy]`,
     /// `[timestamp]`, `[export]`, `[archive]`, access-log and journal.segment-bytes, which it reads at
     /// its start.
@@ -145,13 +148,16 @@ enum Command {
         /// Skip the confirmation prompt.
         #[arg(long)]
         yes: bool,
+        /// Apply this machine's files even if they may lack a change from another member.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         common: Common,
     },
     /// Start using the newest format that all members support.
     ///
-    /// Run it after you have installed a new release on every member. Until then, you can go back to
-    /// the previous release.
+    /// The leader does this by itself once every member runs the new release. The command prints the
+    /// format level, or names a member that does not respond.
     ///
     ///   cmtpd cluster upgrade
     #[command(verbatim_doc_comment)]
@@ -233,17 +239,15 @@ impl Command {
                     })
                     .await
             }
-            Self::Apply { dry_run, yes, common } => {
+            Self::Apply { dry_run, yes, force, common } => {
                 let (config, has_config) = (common.data.config()?, common.data.has_config());
                 common
                     .with_admin(async |admin, output| {
-                        apply(
-                            admin,
-                            admin.plan(&config, has_config).await?,
-                            Approval { dry_run, yes },
-                            output,
-                        )
-                        .await
+                        let mut plan = admin.plan(&config, has_config).await?;
+                        if force {
+                            plan.force();
+                        }
+                        apply(admin, plan, Approval { dry_run, yes }, output).await
                     })
                     .await
             }

@@ -91,8 +91,8 @@ use crate::terminal::{confirm, note, print_line};
 /// A running node performs the erasure itself and keeps serving. That needs the root key, so pass
 /// --root if it was exported.
 ///
-/// In a cluster, the command names the members that have not finished, and exits 1. Repeat it until
-/// it exits 0. If --of or --name matches nothing there, it confirms all earlier erasures.
+/// In a cluster, the command names the members that have not finished, and exits 1. Repeat it on the
+/// same member until it exits 0.
 ///
 /// A node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
 /// `cmtpd fleet erase`. On one of its nodes, --of, --name and the filters need --this-node.

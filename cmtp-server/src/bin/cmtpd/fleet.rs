@@ -151,8 +151,8 @@ enum Command {
     ///   cmtpd fleet maintain --nodes '{name}.api-pods:9433' --config cmtpd.toml --key fleet.key
     #[command(verbatim_doc_comment)]
     Maintain {
-        /// Address of each node's http.listen, with {name} for its name. Any host that responds there
-        /// can become a node.
+        /// Address of each node's http.listen, with {name} for its name. A new node must respond
+        /// there, and must have written its report to the archive.
         #[arg(long, value_name = "ADDRESS")]
         nodes: NodeAddress,
         /// Retire a node that stopped cleanly this long ago, if another node runs. Its volume can't be used

@@ -12,19 +12,9 @@ use crate::config::{INDEX, JOURNAL};
 use crate::node::archive::ArchiveState;
 use crate::node::backup::is_node_running;
 use crate::node::keys::RESTORING;
+pub(crate) use crate::node::replaced::replaced_data;
+use crate::node::replaced::{is_replaced, replaced_name};
 use crate::node_keys::NodeKeys;
-
-/// Lists the data that restores have replaced in the data directory `data`, oldest first. Erasure
-/// and retention do not reach it.
-///
-/// # Errors
-/// Fails if `data` cannot be listed.
-pub(crate) fn replaced_data(data: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut replaced = list(data)?;
-    replaced.retain(|path| is_replaced(path));
-    replaced.sort();
-    Ok(replaced)
-}
 
 /// Returns whether a restore replaced the data in `directory` before `time`, in microseconds since 1970.
 pub(super) fn was_replaced_before(directory: &Path, time: u64) -> bool {
@@ -135,15 +125,6 @@ fn stays(path: &Path) -> bool {
     path.ends_with("lost+found") || path.extension().is_some_and(|it| it == "toml")
 }
 
-/// Returns the name for the data that is replaced at `time`. Names sort by that time.
-fn replaced_name(time: jiff::Timestamp) -> String {
-    format!("{REPLACED_PREFIX}{}", time.strftime("%Y%m%dT%H%M%S%.3fZ"))
-}
-
-fn is_replaced(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(REPLACED_PREFIX))
-}
-
 /// Lists a directory. A missing one is empty.
 fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(directory) {
@@ -162,5 +143,3 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 const ROOT_KEY: &str = "node.key";
 /// The file that takes the place of an exported root key.
 const ROOT_NOTE: &str = "node.key.offline";
-/// The start of the name of a subdirectory with replaced data.
-const REPLACED_PREFIX: &str = "before-restore-";

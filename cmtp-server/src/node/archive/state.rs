@@ -30,7 +30,7 @@ impl ArchiveState {
     }
 
     /// [PRU-11] Returns the file with the pruned entries that the archive has lost.
-    pub(super) fn lost_entries_file(&self) -> PathBuf {
+    pub(crate) fn lost_entries_file(&self) -> PathBuf {
         self.0.join(LOST)
     }
 

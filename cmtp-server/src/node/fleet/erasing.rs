@@ -15,6 +15,8 @@ use crate::config::{Config, JOURNAL};
 use crate::node::Node;
 use crate::node::fleet::{Done, Found, Membership, Order, OrderSearch, open_erasures};
 use crate::node::own_thread::on_own_thread;
+use crate::node::replaced::replaced_data;
+use crate::node::warnings::WarningSubject;
 use crate::storage::journal::{Follower, Named};
 
 /// The messages that one order selects.
@@ -47,6 +49,7 @@ impl Node {
             let trouble =
                 self.erase_for(fleet, open).await.err().map(|it| format!("an erasure waits: {it}"));
             let has_failed = trouble.is_some();
+            self.set_warning(WarningSubject::Erasure, trouble.clone());
             fleet.state.lock().erasure_trouble = trouble;
             if has_failed {
                 // A search may have read the whole journal.
@@ -77,14 +80,22 @@ impl Node {
             select(&journal, &follower, &orders, &did).map(|it| (orders, it))
         });
         let (orders, found) = found.await?;
+        let data = self.data.clone();
+        let replaced = on_own_thread(move || replaced_data(&data)).await?;
+        let replaced = replaced.first().map(|it| {
+            format!(
+                "{} has data from before a restore, which is not erased; save the proofs that you need from it, and delete it",
+                it.display()
+            )
+        });
         for ((id, order), Matches { selected, mut unsearched, damage }) in
             ready.iter().zip(orders).zip(found)
         {
             let mut messages = fleet.state.lock().attempted.remove(id).unwrap_or(0);
             let mut result = self.forget_messages(&selected, &mut messages).await;
-            // A repair may bring back calls that the order selects.
-            if let Some(damage) = damage {
-                result = result.and(Err(io::Error::other(damage)));
+            // A repair may bring back calls that the order selects. [ERA-13] Replaced data has copies of them.
+            if let Some(cause) = damage.or_else(|| replaced.clone()) {
+                result = result.and(Err(io::Error::other(cause)));
             }
             if let Err(error) = result {
                 fleet.state.lock().attempted.insert(*id, messages);

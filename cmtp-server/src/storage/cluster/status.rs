@@ -88,7 +88,7 @@ pub enum MemberRole {
 /// The cluster's format level is too low for a change.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the cluster uses format level {level}, but this change needs level {CHANGES_LEVEL}; run `cmtpd cluster upgrade` first"
+    "the cluster uses format level {level}, but this change needs level {CHANGES_LEVEL}; run this release on every member first"
 )]
 pub(crate) struct NeedsUpgrade {
     level: u32,
