@@ -5,8 +5,6 @@
 //! identity providers, and [`peers`] has the rights of other nodes. API keys are in `gateway/users`,
 //! and [`key_history`] journals their changes.
 
-pub(crate) mod basic;
-pub(crate) mod credential_text;
 pub(crate) mod issuers;
 pub(crate) mod key_history;
 pub(crate) mod listener_policy;

@@ -148,8 +148,8 @@ impl ResponseVerifier {
     }
 
     /// Starts to encode the exchange in stored form. Must be called before the first layer.
-    pub(crate) fn record(&mut self) {
-        self.recorder = Some(Box::new(Recorder::new(&self.origin)));
+    pub(crate) fn record(&mut self, request: &PreparedRequest) {
+        self.recorder = Some(Box::new(Recorder::for_request(request)));
     }
 
     pub(crate) const fn records(&self) -> bool {

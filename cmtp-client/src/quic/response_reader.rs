@@ -102,7 +102,7 @@ impl ResponseReader {
 
     /// Encodes the exchange in stored form as it arrives. Must be called before reading.
     pub(crate) fn record(&mut self) {
-        self.verifier.record();
+        self.verifier.record(&self.request);
     }
 
     pub(crate) const fn records(&self) -> bool {

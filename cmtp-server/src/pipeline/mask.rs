@@ -7,7 +7,6 @@ use cmtp_codec::{Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
 use cmtp_view::Masker;
 
-use crate::access::credential_text::credential_texts;
 use crate::config::Withheld;
 use crate::node_keys::encrypt;
 use crate::pipeline::fault::Fault;
@@ -52,14 +51,7 @@ pub(super) struct Prepared {
 
 impl Masking {
     pub(super) fn new(owner: PublicKey, is_forwarder: bool, secrets: Option<&Secrets>) -> Self {
-        let mut masker = Masker::default();
-        // Pages repeat the others by design.
-        let is_credential = |name: &str| name != "cookie" && !name.contains("srf");
-        for (_, value) in
-            secrets.into_iter().flat_map(Secrets::iter).filter(|it| is_credential(it.0))
-        {
-            credential_texts(value).for_each(|it| masker.add_echo(&it));
-        }
+        let masker = Masker::new(secrets);
         let unnamed = MaskedDigest::default();
         Self { owner, is_forwarder, masker, unnamed, frames: Vec::new() }
     }

@@ -9,6 +9,8 @@ mod body_text;
 mod call;
 mod claim;
 mod conversation;
+#[cfg(not(target_arch = "wasm32"))]
+mod credential_text;
 mod cut;
 mod expected;
 pub mod field_text;
@@ -50,6 +52,9 @@ pub use crate::conversation::{
 };
 #[doc(hidden)]
 pub use crate::conversation::{SearchBudget, Terms};
+#[cfg(not(target_arch = "wasm32"))]
+#[doc(hidden)]
+pub use crate::credential_text::{basic_credentials, credential_texts};
 pub use crate::cut::Cut;
 pub use crate::expected::{
     Asked, BadAsked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch, ResponseDigest,

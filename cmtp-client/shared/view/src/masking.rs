@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Masked, MaskedPart};
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
 
 use crate::body_text::{BodyText, LayerFormat, PieceDecoder, unescaped, without_coding};
 use crate::conversation::{Payloads, SearchGap, Side};
+use crate::credential_text::credential_texts;
 use crate::secret_fields::Scanner;
 
 /// A search for secrets in the layers of one message, in their order.
@@ -78,8 +80,21 @@ enum Found {
 }
 
 impl Masker {
+    /// Creates the search for a call with these secret headers, whose credentials the response may repeat.
+    pub fn new(secrets: Option<&Secrets>) -> Self {
+        let mut masker = Self::default();
+        // Pages repeat the others by design.
+        let is_credential = |name: &str| name != "cookie" && !name.contains("srf");
+        for (_, value) in
+            secrets.into_iter().flat_map(Secrets::iter).filter(|it| is_credential(it.0))
+        {
+            credential_texts(value).for_each(|it| masker.add_echo(&it));
+        }
+        masker
+    }
+
     /// Adds a secret of the request, unless it is short enough to occur in a response by chance.
-    pub fn add_echo(&mut self, secret: &[u8]) {
+    fn add_echo(&mut self, secret: &[u8]) {
         let is_new = !self.echoes.iter().any(|it| it == secret);
         if ECHO_LENGTHS.contains(&secret.len()) && self.echoes.len() < ECHOES_MAX && is_new {
             self.echoes.push(secret.to_vec());

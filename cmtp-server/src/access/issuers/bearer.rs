@@ -6,6 +6,7 @@ use cmtp_codec::http::DoorUser;
 use cmtp_codec::token::{OutsideToken, issuer_in};
 use cmtp_policy::User;
 use cmtp_spec::{binding, limits};
+use cmtp_view::basic_credentials;
 use percent_encoding::percent_decode;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -13,7 +14,6 @@ use serde_json::{Map, Value};
 use super::error::{IssuerError, IssuerRefusal};
 use super::purpose::SUBJECT;
 use super::{Issuer, Issuers, claims};
-use crate::access::basic::basic_credentials;
 use crate::config::IssuerSettings;
 use crate::refusal::Refusal;
 

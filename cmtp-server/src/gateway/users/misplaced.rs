@@ -6,10 +6,10 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use cmtp_client::door::Problem;
 use cmtp_codec::http::is_secret;
+use cmtp_view::basic_credentials;
 use memchr::memmem;
 use percent_encoding::percent_decode;
 
-use crate::access::basic::basic_credentials;
 use crate::access::issuers::Issuers;
 use crate::config::ApiKey;
 use crate::gateway::users::credentials::unauthorized;

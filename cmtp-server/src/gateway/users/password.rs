@@ -5,10 +5,10 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client::door::{ErrorWord, Problem};
+use cmtp_view::basic_credentials;
 use memchr::memmem;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::access::basic::basic_credentials;
 use crate::config::ApiKey;
 use crate::gateway::users::cors::{Cors, is_cross_site};
 use crate::gateway::users::credentials::{X_API_KEY, has_bearer};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use cmtp_codec::http::{is_listed_not_secret, is_secret};
-use cmtp_view::{BodyFormat, BodyText};
+use cmtp_view::{BodyFormat, BodyText, credential_texts};
 use futures::{StreamExt, stream};
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
@@ -12,7 +12,6 @@ use hyper::header::{
 use memchr::memmem;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
-use crate::access::credential_text::credential_texts;
 use crate::config::ApiSettings;
 use crate::service::Segments;
 use crate::upstream::http::failure::HttpFailure;

@@ -2,11 +2,14 @@
 
 use std::fs;
 
+use cmtp_codec::Layer;
+use cmtp_tests::http::gzip;
 use cmtp_tests::{OutputExt, stdout_of, until};
 use serde_json::Value;
 
 use super::super::client::Call;
-use super::{Shared, with};
+use super::super::duplex::scene::Duplex;
+use super::{OPERATOR, Shared, with};
 
 #[test]
 fn a_name_that_is_added_again_opens_no_earlier_proof_file() {
@@ -53,6 +56,70 @@ fn a_proof_is_served_only_to_its_user() {
     };
     erased.succeeded();
     assert_eq!(status(shared.call(&get)), 410);
+}
+
+/// Returns whether a field or a body of `layers` is withheld, and asserts that none of the others has a secret.
+#[track_caller]
+fn withholds(layers: &[Layer]) -> bool {
+    let fields = layers.iter().flat_map(Layer::fields).map(|it| &it.value);
+    for part in layers.iter().filter_map(Layer::data).chain(fields) {
+        assert!(!String::from_utf8_lossy(part).contains("hunter2"), "{part:?}");
+    }
+    !layers.iter().all(Layer::is_complete)
+}
+
+#[tokio::test]
+async fn a_stored_proof_withholds_passwords_and_tokens() {
+    // [DOR-48]
+    let shared = Shared::process(OPERATOR, &[]);
+    let Shared { scene, door, .. } = &shared;
+    let login = r#"{"password": "hunter2-typed"}"#;
+    let large = format!(r#"{}{{"access_token": "hunter2"}}"#, " ".repeat(600_000));
+    let post = || shared.call("POST /login");
+    for (call, response, has_secret) in [
+        (post().body("tea"), "done", false),
+        (post().body(login), "bad hunter2-typed", true),
+        (post().body(gzip(login)).header("content-encoding", "gzip"), "done", true),
+        (shared.call("GET /a?access_token=hunter2"), "done", true),
+        (post().header("x-vault-token", "hunter2-in-header"), "bad hunter2-in-header", true),
+        (post(), large.as_str(), true),
+    ] {
+        let line = call.0.line.clone();
+        let got = scene.exchange(door, call, |it| {
+            it.respond(200, &[("connection", "close")], response.as_bytes());
+        });
+        assert!(got.text() == response, "{line}");
+        assert_eq!(withholds(&scene.proof(door, got.id()).await), has_secret, "{line}");
+        scene.upstream.take_one();
+    }
+
+    let mut stream = shared.stream(&shared.key);
+    ["data: {\"pass", "word\": \"hunter2", "hunter2\"}\n\n"].iter().for_each(|it| stream.pass(it));
+    stream.upstream.chunk("");
+    stream.client.finish().unwrap();
+    assert!(withholds(&scene.proof(door, &stream.id).await));
+
+    let own = scene.door(&[]);
+    let id = Call::new("POST /login").body(login).to(&own).id().to_owned();
+    assert_eq!(scene.proof(&own, &id).await[0].data().unwrap(), login);
+}
+
+#[test]
+fn the_stored_proof_of_a_websocket_withholds_a_password() {
+    // [DOR-48]
+    let duplex = Duplex::new("store-max = \"all\"");
+    let entrance = duplex.shared_door(&[]);
+    let mut conversation = duplex.api.converse(&entrance);
+    // A masking key of zeros leaves the text readable.
+    for frame in [&b"\x01\x86\0\0\0\0{\"pass"[..], b"\x80\x90\0\0\0\0word\":\"hunter2\"}"] {
+        conversation.client.write(frame);
+        assert_eq!(conversation.api.read(frame.len()), frame);
+    }
+    let reply = b"\x81\x16{\"id_token\":\"hunter2\"}";
+    conversation.api.write(reply);
+    assert_eq!(conversation.client.read(reply.len()), reply);
+    drop((conversation.client, conversation.api));
+    assert!(withholds(&duplex.proof(&entrance, &conversation.head)));
 }
 
 #[tokio::test]
