@@ -351,6 +351,10 @@ fn call_keeps_credentials_out_of_the_evidence() {
     // Other services have no secret headers.
     scene.call(&format!("0xS:echo -H x-token:{FIELD} --save {saved}")).expect(0, &[]);
     assert!(contains(&saved, FIELD));
+    for line in ["0xS:echo -H x-api-key", "0xSW:0x001:a -d x -H authorization", "0xEW:a -H cookie"]
+    {
+        scene.call(&format!("{line}:{SECRET}")).expect(2, &["the journal would store"]);
+    }
 
     let busy = format!("0xS:shop:busy --timeout 10m --pending {pending}");
     let with_secret = format!("{busy} -H authorization:{SECRET}");

@@ -71,7 +71,7 @@ use crate::{header, http, inclusion};
 /// For an HTTP or plain NATS service, credentials such as authorization and cookie are secret headers.
 /// Only their names are signed, journalled and stored by --save or --pending. The command makes one
 /// extra request to find out which kind of service the target is. For any other target, it
-/// sends the credentials as ordinary fields.
+/// rejects authorization, cookie and x-api-key, because the journal stores every field.
 ///
 /// With @NAME/ before the target, the node forwards the request to that peer (see `cmtp ls`):
 ///

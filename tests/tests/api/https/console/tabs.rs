@@ -3,13 +3,14 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_tests::load::Caller;
 use cmtp_tests::mesh::Mesh;
 use cmtp_tests::witness::until;
 use cmtp_tests::{NatsServer, Node, OutputExt, binary, reserve_port, stdout_of};
 use serde_json::Value;
 
 use super::super::super::message::Message;
-use super::super::super::scene::Scene;
+use super::super::super::scene::{Scene, request};
 use super::super::{CONFIG, Public, add_key, authentic, with};
 use super::{Console, SMALL_SEGMENTS, column, full_page};
 
@@ -233,8 +234,8 @@ fn a_trace_is_found_in_each_tab_whose_headers_the_viewer_may_read() {
     assert_eq!(proof.header("cmtp-trace"), TRACE);
 }
 
-#[test]
-fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     // [LOK-9] [LOK-15] [LOK-17]
     let local = Local::new();
     let route = "[[route]]\ntarget = '0xS:web:**'\nto = 'UPSTREAM'\n";
@@ -245,11 +246,13 @@ fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/clerk"]).succeeded();
     public.link(&public.call("GET /orders/7"));
     let token = node.grant(&home.did, &["--read", "0xS:**"]);
-    for target in ["0xS:shop:a", "0xS:web:a", "0xS:echo"] {
-        let output =
-            home.cmtp(["call", &node.url(target), "--token", &token, "-H", "authorization: x"]);
-        assert_eq!(output.succeeded().err().contains("is part of the proof"), target == "0xS:echo");
+    for target in ["0xS:shop:a", "0xS:web:a"] {
+        home.cmtp(["call", &node.url(target), "--token", &token, "-H", "authorization: x"])
+            .succeeded();
     }
+    let library = Caller::new(node);
+    let as_field = request("0xS:echo", &[("authorization", "x")]);
+    assert!(library.connect().await.call(as_field).await.unwrap().is_success());
     let owner = local.log_in(node);
     let calls =
         |viewer: &str, query: &str| local.list(viewer, &format!("/_other/calls?{query}"), "calls");
@@ -263,8 +266,10 @@ fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     assert_eq!(local.get(&clerk, "/shop/calls").status(), 403);
     node.cmtpd(&["policy", "allow", "console/shop", "--user", "api_key/clerk"]).succeeded();
     authentic(&node.did, local.get(&clerk, &super::proof_of(&history(&clerk)[1])));
-    let all = calls(&owner, over_quic);
-    assert_eq!(column(&all, "path"), ["0xS:echo", "0xS:web:a"]);
+    let of_library = &format!("caller={}", library.did());
+    let all = calls(&owner, of_library);
+    assert_eq!(column(&all, "path"), ["0xS:echo"]);
+    assert!(calls(&clerk, of_library).is_empty());
     assert_eq!(column(&calls(&clerk, over_quic), "path"), ["0xS:web:a"]);
     assert_eq!(
         local.get(&clerk, &format!("/_other/proofs/{}", all[0]["name"].as_str().unwrap())).status(),

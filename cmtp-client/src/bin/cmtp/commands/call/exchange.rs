@@ -16,7 +16,7 @@ use cmtp_codec::{LogInclusion, Replay, Verified};
 use cmtp_spec::Status;
 use tokio::time::{Instant, timeout};
 
-use crate::commands::call::secrets::Routes;
+use crate::commands::call::secrets::{Routes, first_secret};
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::inclusion::{self, ReceiptLevel};
@@ -87,7 +87,11 @@ impl Call {
                 (Some(listed), _) => routes = listed,
                 // Without a valid token the node journals nothing, but a pending file would have
                 // the credentials.
-                (None, Some(it)) if !it.is_unauthenticated() || self.pending.is_some() => {
+                (None, Some(it))
+                    if !it.is_unauthenticated()
+                        || self.pending.is_some()
+                        || first_secret(&self.fields).is_some() =>
+                {
                     say!("cmtp: {NOT_SENT}");
                     return Ok(CallResult::Rejected(it));
                 }

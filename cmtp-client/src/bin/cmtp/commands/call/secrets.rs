@@ -1,13 +1,11 @@
 //! Keeps the credentials among the `-H` options out of the journal (`[HTP-12]`).
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use cmtp_client::{Answer, Identity, Pending, Request};
 use cmtp_codec::http::{RouteDescription, Secrets, header_name, is_always_secret, is_secret};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{Opcode, binding};
 use serde::Deserialize;
-
-use crate::terminal::say;
 
 /// The routes that a node lists (`[SES-22]`).
 #[derive(Default, Deserialize)]
@@ -45,16 +43,18 @@ impl Routes {
         let route = self.routes.iter().find(|route| covers(route, target));
         // [NAT-3]
         let route = route.filter(|it| it.takes_secrets());
+        if let Some(name) = first_secret(fields).filter(|_| route.is_none()) {
+            bail!(
+                "the secret header {name} was not sent: the journal would store its value, because \
+                 the node lists no HTTP or plain NATS service for this call; check the target and \
+                 your access, or remove the header"
+            );
+        }
         let mut secrets = Secrets::default();
         for field in fields {
             match header_name(field).filter(|name| route.is_some_and(|it| it.is_secret(name))) {
                 Some(name) => push(&mut secrets, name, field)?,
-                None => {
-                    if is_always_secret(field.name.as_str()) {
-                        say!("cmtp: warning: the header {} {IS_STORED}", field.name);
-                    }
-                    request = request.field(field.clone());
-                }
+                None => request = request.field(field.clone()),
             }
         }
         Ok(if secrets.is_empty() { request } else { request.secrets(secrets) })
@@ -65,6 +65,11 @@ fn covers(route: &RouteDescription, target: &Fqmn) -> bool {
     let Some((pattern, is_write)) = route.pattern() else { return false };
     // An API route serves both forms, even if the caller may use only one.
     (route.api.is_some() || is_write == target.is_write()) && pattern.covers(target)
+}
+
+/// Returns the first name in `fields` that is always a credential.
+pub(super) fn first_secret(fields: &[Field]) -> Option<&str> {
+    fields.iter().filter_map(header_name).find(|name| is_always_secret(name))
 }
 
 /// [MSH-6] Rejects credentials for a peer. A node forwards no secret headers, and as fields they
@@ -106,5 +111,3 @@ fn push(secrets: &mut Secrets, name: &str, field: &Field) -> anyhow::Result<()> 
     let pushed = secrets.push(name, field.value.clone());
     pushed.map_err(|error| anyhow!("{error}")).with_context(|| format!("the header {name}"))
 }
-
-const IS_STORED: &str = "is part of the proof and of any journal entry, because the node lists no HTTP or plain NATS service for this call";
