@@ -119,13 +119,15 @@ fn a_write_without_a_route_is_stored_only_if_it_is_meant_for_state() {
 fn a_partial_or_compressed_value_is_not_stored() {
     let node = Node::start("");
     let door = Door::open(&node, &["--write", "0xS:**"]);
-    for (header, status, kind) in [
-        ("content-range: bytes 0-0/10", 400, "cmtp:problem:bad-request"),
-        ("content-encoding: gzip", 415, "cmtp:problem:unsupported-media-type"),
-        ("content-type: application/merge-patch+json", 415, "cmtp:problem:unsupported-media-type"),
+    let unsupported = "cmtp:problem:unsupported-media-type";
+    for (method, header, status, kind) in [
+        ("PUT", "content-range: bytes 0-0/10", 400, "cmtp:problem:bad-request"),
+        ("PUT", "content-encoding: gzip", 415, unsupported),
+        ("PATCH", "content-type: application/merge-patch+json", 415, unsupported),
+        ("PATCH", "content-type: application/json", 415, unsupported),
     ] {
         let answer =
-            door.ask(&format!("PATCH /0xSW:0x001:a {HOST}\ncontent-length: 1\n{header}"), b"x");
+            door.ask(&format!("{method} /0xSW:0x001:a {HOST}\ncontent-length: 1\n{header}"), b"x");
         assert_eq!((answer.status, answer.problem("type")), (status, kind.into()));
     }
     assert_eq!(door.ask(&format!("GET /0xS:0x001:a {HOST}"), b"").status, 404);

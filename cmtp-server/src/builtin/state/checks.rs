@@ -6,8 +6,8 @@ use cmtp_spec::{Status, binding};
 use crate::refusal::Refusal;
 use crate::service::fields::values;
 
-/// [STT-14] A node MUST reject a write with `content-range`, or with a `content-encoding` other
-/// than `identity`.
+/// [STT-14] A node MUST reject a write with `content-range`, with the method `PATCH`, or with a
+/// `content-encoding` other than `identity`.
 pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     if !target.is_write() {
         return Ok(());
@@ -16,11 +16,7 @@ pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> 
         let detail = "State stores whole values; send all of the value, without content-range";
         return Err(Refusal::bad_request(detail));
     }
-    let is_patch =
-        |kind: &[u8]| PATCHES.iter().any(|it| kind.to_ascii_lowercase().starts_with(it.as_bytes()));
-    if values(origin, binding::HTTP_METHOD).any(|it| it == b"PATCH")
-        && values(origin, "content-type").any(is_patch)
-    {
+    if values(origin, binding::HTTP_METHOD).any(|it| it == b"PATCH") {
         let detail =
             "State stores whole values and applies no patch; send all of the value with PUT";
         return Err(Refusal::new(Status::UNSUPPORTED_MEDIA_TYPE, detail));
@@ -32,5 +28,3 @@ pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> 
     }
     Ok(())
 }
-
-const PATCHES: [&str; 2] = ["application/merge-patch+json", "application/json-patch+json"];
