@@ -33,6 +33,8 @@ pub struct Identity {
     /// Derives file names and the file encryption key.
     names: hmac::Key,
     seals_files: bool,
+    /// Whether it replaces a missing identity, so that the program's next run has another key.
+    pub(crate) is_temporary: bool,
     recovery: Option<RecoveryCommitment>,
 }
 
@@ -56,7 +58,7 @@ impl Identity {
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, IdentityError> {
         let names = hmac::Key::new(hmac::HMAC_SHA256, seed);
         let key = SigningKey::from_seed(seed)?;
-        Ok(Self { key, names, seals_files: false, recovery: None })
+        Ok(Self { key, names, seals_files: false, is_temporary: false, recovery: None })
     }
 
     /// Returns the public key, which displays as a DID.

@@ -173,7 +173,10 @@ impl Caller {
         let identity = Arc::new(match stored {
             Some(identity) => identity,
             None if options.allows_anonymous => {
-                Identity::ephemeral().map_err(|it| FromHomeError::Identity(it.into()))?
+                let mut identity =
+                    Identity::ephemeral().map_err(|it| FromHomeError::Identity(it.into()))?;
+                identity.is_temporary = true;
+                identity
             }
             None => return Err(FromHomeError::NoIdentity),
         });

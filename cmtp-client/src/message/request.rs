@@ -198,6 +198,13 @@ impl Request {
         now: u64,
         node_now: u64,
     ) -> Result<PreparedRequest, PrepareError> {
+        // [HTP-21] The API gets a key that depends on the caller's.
+        if identity.is_temporary
+            && self.target.is_write()
+            && self.fields.iter().any(|it| it.name.is("http-idempotency-key"))
+        {
+            return Err(PrepareError::TemporaryKey);
+        }
         let mut salts = Salts::of(&self, identity);
         let (now, message_id) = match self.id {
             Some(id) => (id_time(&id), id.into_bytes()),
@@ -365,6 +372,12 @@ pub enum PrepareError {
     /// The target can't be forwarded to a peer.
     #[error(transparent)]
     Forward(#[from] ForwardedTargetError),
+    /// A write to an API has an `Idempotency-Key`, but the caller has no identity.
+    #[error(
+        "the write was not sent: without an identity, the API would not recognize its \
+         Idempotency-Key after this program restarts; create an identity: cmtp id new"
+    )]
+    TemporaryKey,
 }
 
 impl PrepareError {

@@ -3,10 +3,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use cmtp_tests::door::ApiDoor;
 use cmtp_tests::{Home, Node, OutputExt};
 
 use super::client::Call;
-use super::scene::{SHOP, Scene};
+use super::scene::{PERMIT_ALL, SHOP, Scene};
 use super::upstream::Upstream;
 
 #[test]
@@ -39,6 +40,22 @@ fn call_takes_a_path_and_its_proof_has_the_request() {
     assert!(call(&["shop/v2/orders"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/users", "--data", "x"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/../admin"]).exited(2).err().contains(".. segment"));
+}
+
+#[test]
+fn a_write_with_an_idempotency_key_needs_an_identity() {
+    // [HTP-21]
+    let scene = Scene::with_policy(SHOP, PERMIT_ALL, &[]);
+    let home = Home::empty();
+    let door = ["door", &scene.node.url(""), "--for", "shop", "--write", "shop/**"];
+    let door = ApiDoor::spawn(home.command().args(door));
+    let keyed = |line| Call::new(line).header("idempotency-key", "one");
+    assert!(scene.rejects(&door, &keyed("POST /orders"), 400).text().contains("cmtp id new"));
+    scene.passes(&door, &keyed("GET /orders"));
+    scene.passes(&door, &Call::new("POST /orders"));
+    let url = scene.node.url("shop/orders");
+    let called = home.cmtp(["call", &url, "--login", "-d", "tea", "-H", "Idempotency-Key: one"]);
+    assert!(called.exited(2).err().contains("Idempotency-Key"));
 }
 
 #[test]
