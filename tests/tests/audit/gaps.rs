@@ -271,12 +271,14 @@ fn a_copy_that_lacks_known_entries_passes_only_if_it_can_be_an_older_one() {
     let whole = make("whole", |it| (0..5).for_each(|_| it.read(Status::OK)));
     let restored = make("restored", |it| it.open_log(1, ""));
     let older = make("older", |_| {});
+    let backdated = make("backdated", |it| it.read(Status::NOT_FOUND));
     let rolled_back = make("rolled-back", |it| {
         it.wait(60);
         it.read(Status::OK);
     });
     for (known, later, code, reasons, missing) in [
         (&whole, &older, 0, json!([]), 5),
+        (&whole, &backdated, 0, json!([]), 4),
         (&whole, &rolled_back, 5, json!(["rolled-back"]), 4),
         (&restored, &older, 5, json!(["older-copy"]), 1),
     ] {
@@ -285,6 +287,7 @@ fn a_copy_that_lacks_known_entries_passes_only_if_it_can_be_an_older_one() {
         let (exit, view) = audit_made(&auditor, later, &[]);
         assert_eq!((exit, &view["reasons"]), (Some(code), &reasons), "{view:#}");
         assert_eq!(view["gaps"], json!({ "missing": { "count": missing } }));
+        assert!(code != 0 || view["caveats"].to_string().contains("or a rollback"), "{view:#}");
     }
 
     // Calls and earlier releases store only the checkpoint.

@@ -120,8 +120,10 @@ impl AuditReport {
             );
             all.push(Caveat::new(&text).decides("rolled-back", true));
         } else if known > 0 {
-            let text =
-                format!("an older copy: it has {entries} of the log's {known} known entries");
+            // A rollback with backdated entries looks the same.
+            let text = format!(
+                "an older copy, or a rollback: it has {entries} entries, but you know of {known}; audit a newer copy to tell which"
+            );
             all.push(Caveat::new(&text).decides("older-copy", is_old));
         }
         if self.summary.findings > 0 || logged >= entries {
