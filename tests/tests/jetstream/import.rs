@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use async_nats::HeaderMap;
+use async_nats::jetstream::AckKind;
+use async_nats::jetstream::consumer::PullConsumer;
 use async_nats::jetstream::stream::{Config, ConsumerLimits, Source};
 use cmtp_tests::jetstream::{Bridge, Shop};
 use cmtp_tests::{Node, until};
@@ -181,6 +183,37 @@ async fn sigterm_finishes_the_messages_in_flight() {
         300 - info.num_pending - info.num_ack_pending as u64 == published
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_long_pause_only_an_unsent_message_is_published() {
+    let (node, shop, _) = scene().await;
+    let mut events = paid(&node);
+    send(&shop, "shop.paid", 1..=1).await;
+    let running = import(&shop, &node, &[]);
+    expect_events(&mut events, 1..=1).await;
+    all_acknowledged(&shop).await;
+    running.terminate().await;
+    let (stream, name) = (shop.stream().await, consumer(&shop).await);
+    // Leaves a message in flight, as an import did long ago.
+    let pause = async |number: u32| {
+        send(&shop, "shop.paid", number..=number).await;
+        let pull: PullConsumer = stream.get_consumer(&name).await.unwrap();
+        let mut batch = pull.batch().max_messages(1).messages().await.unwrap();
+        batch.try_next().await.unwrap().unwrap().ack_with(AckKind::Nak(None)).await.unwrap();
+        let mut config = pull.cached_info().config.clone();
+        config.metadata.insert("cmtp-id-time".to_owned(), "1".to_owned());
+        stream.update_consumer(config).await.unwrap();
+    };
+    pause(2).await;
+    let running = import(&shop, &node, &[]);
+    expect_events(&mut events, 2..=2).await;
+    all_acknowledged(&shop).await;
+    drop(running);
+    pause(3).await;
+    for _start in 0..2 {
+        import(&shop, &node, &[]).exits(1, "may be published already").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -27,21 +27,20 @@ use crate::channels::channel_target;
 use crate::commands::jetstream::import::consumer::{Durable, Pull};
 use crate::commands::jetstream::import::history::RestoreDetector;
 use crate::commands::jetstream::{BridgeArgs, Halt, retry};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::remote::{Remote, Stopped, check_write};
 use crate::terminal::printable;
 
 /// Publish a JetStream subject's messages to a channel, exactly once and in order.
 ///
 /// Runs until it is stopped. It creates a durable consumer and resumes from it. The subject may
-/// contain * and >; each message's subject becomes the event's key. After a pause of more than 45
-/// minutes, messages that were in flight may be published twice, with a warning. It reports
-/// messages that the stream discarded before they were copied, and exits if the node was restored
-/// from a backup.
+/// contain * and >; each message's subject becomes the event's key. It reports messages that the
+/// stream discarded before they were copied. It exits if the node was restored from a backup, or if
+/// a failure left messages in flight for more than 45 minutes.
 ///
 ///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
 ///
-/// Exit codes: 1 rejected by the node or the node was restored, 2 usage error, 3 the node or NATS
+/// Exit codes: 1 rejected by the node or it can't resume safely, 2 usage error, 3 the node or NATS
 /// is unreachable, 130 Ctrl-C, 143 SIGTERM.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
@@ -130,7 +129,9 @@ impl Import {
 impl Importer<'_> {
     async fn run(&self, durable: &mut Durable<'_>) -> Result<(), Stopped> {
         let label = format!("stream {}", durable.stream());
-        let ended = retry(&label, async || self.copy(durable).await).await;
+        let ended =
+            retry(&label, async || self.copy(durable).await.inspect_err(|_| durable.failed()))
+                .await;
         // If this fails, the next start has an older position and may report a false gap.
         let _best_effort = timeout(GRACE, durable.save(&self.history)).await;
         ended
@@ -149,7 +150,7 @@ impl Importer<'_> {
                 false => self.import(&pull, durable).await,
             };
             if self.history.is_restored() {
-                return Err(restored(durable).into());
+                return Err(durable.cannot_resume(RESTORED));
             }
             imported?;
         }
@@ -193,18 +194,6 @@ impl Importer<'_> {
     }
 }
 
-/// Returns the error after a restore, with the steps to continue.
-fn restored(durable: &Durable<'_>) -> Stopped {
-    let (stream, name) = (printable(durable.stream()), durable.name());
-    let error = anyhow!(
-        "the node was restored from a backup and may have lost imported events; import has read stream {stream} up to sequence \
-         {}. Find the first message that the channel lacks, run `nats consumer rm {stream} {name}`, and start import with \
-         --from SEQUENCE",
-        durable.position()
-    );
-    Stopped::Failed(Failure::new(Exit::Rejected, error))
-}
-
 fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
     let info =
         message.info().map_err(|error| anyhow!("a message is not from JetStream: {error}"))?;
@@ -236,6 +225,7 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
     Ok(request.repeatable(id).valid_for(VALID))
 }
 
+const RESTORED: &str = "the node was restored from a backup and may have lost imported events";
 const CONTENT_TYPE: &str = "Content-Type";
 /// Leaves ten minutes for clock skew.
 const VALID: Duration = Duration::from_secs(limits::ID_WINDOW - 600);

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use async_nats::datetime::DateTime;
 use async_nats::jetstream::Context;
 use async_nats::jetstream::consumer::{AckPolicy, Config, DeliverPolicy, Info, PullConsumer, pull};
@@ -15,6 +15,8 @@ use crate::commands::jetstream::Halt;
 use crate::commands::jetstream::import::gaps::Gaps;
 use crate::commands::jetstream::import::history::RestoreDetector;
 use crate::commands::jetstream::import::{Import, VALID};
+use crate::exit::{Exit, Failure};
+use crate::remote::Stopped;
 use crate::terminal::{printable, say};
 
 /// A durable consumer, which is created if it does not exist.
@@ -25,6 +27,9 @@ pub(super) struct Durable<'a> {
     name: String,
     description: String,
     progress: Option<Progress>,
+    /// The stream sequence up to which a message may be published but not acknowledged. `None`
+    /// from a start or a failure until the consumer is read.
+    unsure_until: Option<u64>,
 }
 
 /// The import's progress. It outlives a consumer that the server removes.
@@ -52,19 +57,28 @@ impl<'a> Durable<'a> {
         name: String,
         description: String,
     ) -> Self {
-        Self { import, context, stream, name, description, progress: None }
+        Self { import, context, stream, name, description, progress: None, unsure_until: None }
     }
 
     pub(super) fn stream(&self) -> &str {
         &self.stream
     }
 
-    pub(super) fn name(&self) -> &str {
-        &self.name
+    /// Returns the error for `cause`, with the steps to continue.
+    pub(super) fn cannot_resume(&self, cause: &str) -> Halt {
+        let stream = printable(&self.stream);
+        let position = self.progress.as_ref().map_or(0, |progress| progress.position);
+        let error = anyhow!(
+            "{cause}; import has read stream {stream} up to sequence {position}. Find the first message that the channel lacks, \
+             run `nats consumer rm {stream} {}`, and start import with --from SEQUENCE",
+            self.name
+        );
+        Stopped::Failed(Failure::new(Exit::Rejected, error)).into()
     }
 
-    pub(super) fn position(&self) -> u64 {
-        self.progress.as_ref().map_or(0, |progress| progress.position)
+    /// Notes that the messages in flight may or may not be published.
+    pub(super) const fn failed(&mut self) {
+        self.unsure_until = None;
     }
 
     /// Notes a message that was published and acknowledged. Call it in the order of delivery.
@@ -89,11 +103,15 @@ impl<'a> Durable<'a> {
         };
         let mut config = self.review(stream.cached_info(), &info, history)?;
         let (stored, pending) = (number(&config.metadata, ID_TIME), info.num_ack_pending);
-        let id_time = renew(stored.unwrap_or_default(), pending);
+        let has_stopped = config.metadata.remove(STOPPED).is_some();
+        let delivered = if has_stopped { 0 } else { info.delivered.stream_sequence };
+        self.unsure_until.get_or_insert(delivered);
+        let id_time = self.renew(stored.unwrap_or_default(), pending, self.is_unsure(&info))?;
         config.metadata.insert(ID_TIME.to_owned(), id_time.to_string());
         config.max_ack_pending = self.import.concurrency.into();
         // The position changes all the time, and each update is a write to the cluster's metadata.
         if stored != Some(id_time)
+            || has_stopped
             || config.max_ack_pending != info.config.max_ack_pending
             || history.is_unsaved(&info.config.metadata)
             || !info.config.metadata.contains_key(POSITION)
@@ -114,8 +132,26 @@ impl<'a> Durable<'a> {
         }
         let stream = self.read_stream().await?;
         let info = stream.consumer_info(&self.name).await.map_err(Halt::nats)?;
-        let config = self.review(stream.cached_info(), &info, history)?;
+        let mut config = self.review(stream.cached_info(), &info, history)?;
+        if !self.is_unsure(&info) {
+            config.metadata.insert(STOPPED.to_owned(), "true".to_owned());
+        }
         stream.update_consumer(config).await.map(drop).map_err(Halt::nats)
+    }
+
+    /// Returns whether a pending message may be published already.
+    fn is_unsure(&self, info: &Info) -> bool {
+        info.num_ack_pending > 0
+            && self.unsure_until.is_none_or(|it| info.ack_floor.stream_sequence < it)
+    }
+
+    /// Returns the id time to use now. Fails if a message could then be published twice.
+    fn renew(&self, stored: u64, pending: usize, is_unsure: bool) -> Result<u64, Halt> {
+        let time = id_time(stored, now(), pending);
+        if time != stored && is_unsure {
+            return Err(self.cannot_resume(TOO_OLD));
+        }
+        Ok(time)
     }
 
     async fn read_stream(&mut self) -> Result<Stream, Halt> {
@@ -133,8 +169,9 @@ impl<'a> Durable<'a> {
         let (start, id_time) = match &self.progress {
             Some(progress) => {
                 // The same id time keeps messages after the position from being published twice.
-                let unsure = usize::from(progress.gaps.newest() > progress.position);
-                (Some(progress.position + 1), renew(progress.id_time, unsure))
+                let is_unsure = progress.gaps.newest() > progress.position;
+                let time = self.renew(progress.id_time, is_unsure.into(), is_unsure)?;
+                (Some(progress.position + 1), time)
             }
             None => (self.import.from, now()),
         };
@@ -260,19 +297,6 @@ pub(super) fn number(metadata: &HashMap<String, String>, key: &str) -> Option<u6
     metadata.get(key)?.parse().ok()
 }
 
-/// Returns the id time to use now, and warns if `pending` messages lose their protection against
-/// duplicates.
-fn renew(stored: u64, pending: usize) -> u64 {
-    let time = id_time(stored, now(), pending);
-    if time != stored && pending > 0 {
-        say!(
-            "cmtp: {pending} pending messages are too old for the node to deduplicate, and may be \
-             published twice"
-        );
-    }
-    time
-}
-
 /// Keeps the stored time while redelivery is possible and the node still accepts it.
 fn id_time(stored: u64, now: u64, pending: usize) -> u64 {
     let lasts = if pending > 0 && stored <= now { VALID - 5 * RENEWED } else { RENEWED };
@@ -286,6 +310,10 @@ fn now() -> u64 {
 /// Keys of the consumer's metadata.
 const ID_TIME: &str = "cmtp-id-time";
 const POSITION: &str = "cmtp-position";
+/// Set while the import is stopped, if it has published none of the pending messages.
+const STOPPED: &str = "cmtp-stopped";
+const TOO_OLD: &str =
+    "messages in flight may be published already, and are too old for the node to recognize";
 const RENEWED: Duration = Duration::from_secs(60);
 /// Time before a redelivery, which is harmless if the node is only slow.
 const ACK_WAIT: Duration = Duration::from_secs(5);
