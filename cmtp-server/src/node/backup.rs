@@ -167,6 +167,9 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let newest = copy_other_logs(&data.join(LOG), &to.join(LOG), keys, &mut left_out)?;
     let base = base::read_own(&data.join(JOURNAL), keys)?;
     let mut tree = LogCopy::open(data, to, keys, newest, &base.base)?;
+    // While it is locked, a miner begins no line that its saved position lacks.
+    let mined = File::open(data.join(MINED)).ok();
+    let _unsupported = mined.as_ref().map(File::lock);
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.
         copy_dir(&data.join(MINED), &to.join(MINED), &is_transient, &mut left_out)?;
@@ -177,6 +180,11 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0, last_entry: 0 };
     let entries = copying.all(&base)?;
     let last_entry = copying.last_entry;
+    if mined.is_none() && data.join(MINED).is_dir() {
+        let cause = io::Error::other("the first miner has started during the backup; try again");
+        return Err(at(&data.join(MINED))(cause));
+    }
+    drop(mined);
     if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
         // The copy may have both the record of an erasure and the keys that it should destroy.
         finish_in_copy(&journal, keys)?;

@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use cmtp_client::Events;
 use cmtp_codec::Digest;
-use cmtp_tests::{signal, until};
+use cmtp_tests::{Running, binary, signal, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -43,13 +44,42 @@ fn a_last_line_without_a_newline_waits_for_its_writer() {
     drop(writer);
     assert!(scene.drain().contains("line 2 was not sent"));
     assert_eq!(scene.cmtp("get", "0x001:price", &[]), "12500");
-    // An editor's file.
+    // An editor's file, or that of a writer that has crashed.
     backdate(&File::open(&scene.queue).unwrap());
-    scene.drain();
+    assert!(scene.drain().contains("line 2 was not sent"));
+    scene.run(&["--complete"]);
     assert_eq!(scene.mined(), "1 2");
     append(&scene.queue, "2\n3;0xS:echo\n");
     assert!(scene.drain().contains("line 2: text was appended"));
     assert!(scene.outcomes().iter().any(|it| it["line"] == 3 && it["id"] == "3"));
+    append(&scene.queue, "4;0xS:echo");
+    backdate(&File::open(&scene.queue).unwrap());
+    assert!(scene.drain().contains("1 request succeeded"));
+}
+
+#[tokio::test]
+async fn no_line_is_begun_during_a_backup() {
+    let scene = Scene::new(&lines(1..=1));
+    let (_miner, mut events) = (scene.follow(&[]), scene.watch());
+    expect(&mut events, 1..=1).await;
+    // The backup stops after it has copied the positions.
+    let mut backup = Command::new("strace");
+    backup.args(["-D", "-f", "-o", "/dev/null", "-e", "inject=mkdir,mkdirat:signal=STOP:when=1"]);
+    let copy = scene.home.file("backup");
+    let journal = copy.join("unfinished").join("journal");
+    backup.arg("-P").arg(&journal).arg(binary("cmtpd")).arg("backup").arg(&copy);
+    let mut backup = Running::start(backup.arg("--data").arg(scene.node.data()));
+    until("the backup has the positions", async || journal.exists()).await;
+    append(&scene.queue, &lines(2..=2));
+    until("the miner waits", async || scene.log().contains("waiting for a backup")).await;
+    assert_eq!(scene.mined(), "1");
+    until("the backup ends", async || {
+        signal(backup.id(), "CONT");
+        backup.try_wait().unwrap().is_some()
+    })
+    .await;
+    assert!(backup.wait().unwrap().success());
+    expect(&mut events, 2..=2).await;
 }
 
 #[test]

@@ -166,6 +166,36 @@ fn the_later_write_to_a_key_wins() {
 }
 
 #[test]
+fn a_read_through_a_name_keeps_its_place_among_writes() {
+    let lines = |number| format!("w;0xSW:0x001:a;{number}\n{number};0xR:alias.mcom\n");
+    let queue = format!(
+        "r;0xRW:register:alias.mcom:0xS:0x001:a\n{}",
+        String::from_iter((0..20).map(lines))
+    );
+    let scene = Scene::new(&queue);
+    assert_eq!(scene.run(&["--bodies", "--write", "0xR:**"]).0, Some(0));
+    let mut reads = scene.outcomes();
+    reads.retain(|it| it["request"] == "0xR:alias.mcom");
+    assert!(reads.len() == 20 && reads.iter().all(|it| it["body"] == it["id"]), "{reads:?}");
+}
+
+#[test]
+fn a_write_without_a_body_deletes_only_on_request() {
+    let scene = Scene::new("1;0xSW:0x001:a;blue\n");
+    scene.drain();
+    for file in [
+        "1;0xSW:0x001:a\n",
+        "id,target,body,note\n1,0xSW:0x001:a\n",
+        "{\"target\":\"0xSW:0x001:a\",\"body\":null}\n",
+    ] {
+        fs::write(&scene.queue, file).unwrap();
+        assert_has(&scene.run(&["--from", "1"]).1, &["412", "pass --deletes"]);
+    }
+    assert_eq!(scene.cmtp("get", "0x001:a", &[]), "blue");
+    assert_has(&scene.run(&["--from", "1", "--deletes"]).1, &["1 request succeeded"]);
+}
+
+#[test]
 fn response_bodies_are_published_only_on_request_and_can_be_erased() {
     let value = format!("x{}", "é".repeat(10_000));
     let scene = Scene::new(&format!("1;0xSW:0x001:a;{value}\n2;0xS:0x001:a\n"));

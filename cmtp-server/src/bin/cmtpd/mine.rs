@@ -78,6 +78,9 @@ pub(crate) struct Mine {
     /// Allow writes to targets that match this pattern; may be repeated [default: no writes]
     #[arg(long, value_name = "PATTERN")]
     write: Vec<String>,
+    /// Let a write without a body delete its key from the key-value store.
+    #[arg(long)]
+    deletes: bool,
     /// Channel to publish the outcomes on.
     #[arg(long, value_name = "CHANNEL", default_value = "mined")]
     outcomes: String,
@@ -142,8 +145,12 @@ impl Mine {
             let saved = SavedPosition::open(&data, &source.saved_names())?;
             let access = Arc::new(Access::new(&data, own_scope)?);
             let timeout = Duration::from_secs(self.timeout);
-            let lines =
-                Rc::new(Sender::new(Access::new(&data, lines_scope)?, timeout, self.bodies));
+            let lines = Rc::new(Sender {
+                access: Access::new(&data, lines_scope)?,
+                timeout,
+                keeps_bodies: self.bodies,
+                allows_deletes: self.deletes,
+            });
             let name = source.name();
             let miner =
                 Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &name, &saved);

@@ -63,14 +63,18 @@ impl Drain {
     ) -> anyhow::Result<Option<StopSignal>> {
         // If the source fails, the records that it has delivered are finished first.
         let mut result = None;
+        // The input that waits for a backup, and whether that was said.
+        let mut waiting = None;
+        let mut has_noted = false;
         let mut ticks = tokio::time::interval(TICK);
         while result.is_none() || !self.in_flight.is_empty() {
-            let wants_input = result.is_none() && self.gap.is_empty() && self.schedule.wants_more();
+            let is_open = result.is_none() && waiting.is_none();
+            let wants_input = is_open && self.gap.is_empty() && self.schedule.wants_more();
             tokio::select! {
                 Some(finished) = self.in_flight.next() => self.finish(finished, report)?,
                 Some(published) = self.gap.next() => published?,
                 input = inputs.recv(), if wants_input => match input {
-                    Some(Ok(input)) => self.take(input, report)?,
+                    Some(Ok(input)) => waiting = Some(input),
                     Some(Err(error)) => result = Some(Err(error)),
                     None => result = Some(Ok(None)),
                 },
@@ -80,6 +84,17 @@ impl Drain {
                 _ = ticks.tick() => {
                     report.show();
                     self.saved.save_if_done()?;
+                }
+            }
+            if let Some(input) = waiting.take() {
+                if let Ok(_lock) = self.saved.exclude_backup() {
+                    has_noted = false;
+                    self.take(input, report)?;
+                } else {
+                    waiting = Some(input);
+                    if !std::mem::replace(&mut has_noted, true) {
+                        report.note("waiting for a backup to finish");
+                    }
                 }
             }
             self.start_jobs();

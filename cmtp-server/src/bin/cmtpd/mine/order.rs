@@ -4,6 +4,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use cmtp_codec::Fqmn;
+use cmtp_spec::Opcode;
 
 /// A queue that releases jobs in order, but holds one back while it conflicts with an earlier,
 /// unfinished job.
@@ -11,16 +12,22 @@ pub(super) struct Schedule<T> {
     /// Jobs that may start, by order of arrival.
     ready: BTreeMap<u64, (Option<Claim>, T)>,
     lanes: HashMap<String, Lane<T>>,
+    /// Jobs that have no lane yet, because they or an earlier one wait for all writes or all names.
+    entering: VecDeque<(u64, Claim, T)>,
+    /// The numbers of unfinished writes and of reads of names in the lanes.
+    writes: usize,
+    names: usize,
     arrived: u64,
     held: usize,
 }
 
 /// The resource that a request accesses. Two claims conflict if they have the same resource and one
-/// is a write.
+/// is a write. A name may lead to any resource, so it conflicts with every write.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     resource: String,
     is_write: bool,
+    is_name: bool,
 }
 
 /// The unfinished jobs of one resource.
@@ -37,13 +44,25 @@ impl Claim {
         let opcode = opcode.trim_end_matches('W');
         // All methods of a contract share its state.
         let path = if opcode == "0xA" { path.split(':').next().unwrap_or(path) } else { path };
-        Self { resource: format!("{opcode}:{path}"), is_write: target.is_write() }
+        Self {
+            resource: format!("{opcode}:{path}"),
+            is_write: target.is_write(),
+            is_name: target.opcode() == Opcode::R,
+        }
     }
 }
 
 impl<T> Schedule<T> {
     pub(super) fn new() -> Self {
-        Self { ready: BTreeMap::new(), lanes: HashMap::new(), arrived: 0, held: 0 }
+        Self {
+            ready: BTreeMap::new(),
+            lanes: HashMap::new(),
+            entering: VecDeque::new(),
+            writes: 0,
+            names: 0,
+            arrived: 0,
+            held: 0,
+        }
     }
 
     /// Adds a job. One without a claim is never held back.
@@ -53,12 +72,9 @@ impl<T> Schedule<T> {
             self.ready.insert(self.arrived, (None, job));
             return;
         };
-        let resource = claim.resource.clone();
-        let empty = || Lane { active: 0, is_writing: false, held: VecDeque::new() };
-        let lane = self.lanes.entry(resource.clone()).or_insert_with(empty);
-        lane.held.push_back((self.arrived, claim, job));
+        self.entering.push_back((self.arrived, claim, job));
         self.held += 1;
-        self.release(resource);
+        self.enter();
     }
 
     /// Takes the earliest job that may start. Pass its claim to [`finish`](Self::finish)
@@ -71,12 +87,30 @@ impl<T> Schedule<T> {
         if let Some(lane) = self.lanes.get_mut(&claim.resource) {
             lane.active -= 1;
         }
+        self.writes -= usize::from(claim.is_write);
+        self.names -= usize::from(claim.is_name);
         self.release(claim.resource);
+        self.enter();
     }
 
     /// Returns whether to read more jobs: none is ready, and few are held back.
     pub(super) fn wants_more(&self) -> bool {
         self.ready.is_empty() && self.held < HELD_MAX
+    }
+
+    fn enter(&mut self) {
+        while let Some((_, next, _)) = self.entering.front()
+            && !(next.is_name && self.writes > 0 || next.is_write && self.names > 0)
+            && let Some((arrived, claim, job)) = self.entering.pop_front()
+        {
+            self.writes += usize::from(claim.is_write);
+            self.names += usize::from(claim.is_name);
+            let resource = claim.resource.clone();
+            let empty = || Lane { active: 0, is_writing: false, held: VecDeque::new() };
+            let lane = self.lanes.entry(resource.clone()).or_insert_with(empty);
+            lane.held.push_back((arrived, claim, job));
+            self.release(resource);
+        }
     }
 
     fn release(&mut self, resource: String) {

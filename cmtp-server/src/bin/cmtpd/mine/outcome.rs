@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use cmtp_client::{ChannelError, Request};
-use cmtp_codec::Fqmn;
+use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, limits};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
@@ -169,7 +169,13 @@ impl Miner {
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
             return Ok(event);
         }
-        let request = Request::new(target).valid_for(REPLAY_WINDOW);
+        // The write may be for a service that needs no body. State honors the condition.
+        let may_delete = target.opcode() == Opcode::SW && target.args().is_none() && body.is_none();
+        let is_guarded = may_delete && !self.sender.allows_deletes;
+        let mut request = Request::new(target).valid_for(REPLAY_WINDOW);
+        if is_guarded {
+            request = request.field(Field::number(FieldIndex::IF_STATE_VERSION, 0));
+        }
         let request = if let Some(body) = body { request.body(body) } else { request };
         let request = if is_late { request } else { request.repeatable(id) };
         let response = match self.sender.send(request, is_write).await {
@@ -190,6 +196,8 @@ impl Miner {
         let Response { status, detail, is_outcome_unknown, is_stream, body } = response;
         let mut event = json!({"request": name, "status": status.0});
         if let Some(detail) = detail {
+            let is_delete = is_guarded && status == Status::VERSION_CONFLICT;
+            let detail = if is_delete { NO_DELETES } else { &detail };
             event["detail"] = json!(detail);
         }
         if is_outcome_unknown {
@@ -255,6 +263,8 @@ fn remove_body(event: &mut Value) -> bool {
 
 /// Time for which a node detects a repeated request, less a margin for clock skew.
 pub(super) const REPLAY_WINDOW: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
+const NO_DELETES: &str =
+    "a write without a body would delete the key; add a body, or pass --deletes";
 /// Maximum characters of an invalid line in an outcome.
 const INVALID_TEXT_MAX: usize = 200;
 /// Maximum bytes of a response body in an outcome.

@@ -117,6 +117,17 @@ impl SavedPosition {
         !self.files.is_empty()
     }
 
+    /// Keeps a backup from starting until the lock is dropped. Fails while a backup runs, which has
+    /// copied the position, and would get the writes of later spans without it.
+    pub(super) fn exclude_backup(&self) -> Result<Option<File>, TryLockError> {
+        let directory = self.files.first().and_then(|file| File::open(file.parent()?).ok());
+        match directory.as_ref().map(File::try_lock_shared) {
+            Some(Err(busy @ TryLockError::WouldBlock)) => Err(busy),
+            // Other errors mean that the file system cannot lock a directory.
+            _ => Ok(directory),
+        }
+    }
+
     /// The spans that lack outcomes.
     pub(super) fn unfinished(&self) -> Vec<Span> {
         self.spans.iter().filter(|span| span.left > 0).cloned().collect()

@@ -12,9 +12,10 @@ use crate::operator::{Access, TokenRetry};
 
 /// The connection that lines are sent on.
 pub(super) struct Sender {
-    access: Access,
-    timeout: Duration,
-    keeps_bodies: bool,
+    pub(super) access: Access,
+    pub(super) timeout: Duration,
+    pub(super) keeps_bodies: bool,
+    pub(super) allows_deletes: bool,
 }
 
 /// The parts of a response that go into an outcome.
@@ -29,10 +30,6 @@ pub(super) struct Response {
 }
 
 impl Sender {
-    pub(super) const fn new(access: Access, timeout: Duration, keeps_bodies: bool) -> Self {
-        Self { access, timeout, keeps_bodies }
-    }
-
     /// Sends a request, and retries it while that is safe. Returns `None` if a read gets no
     /// response in time.
     ///

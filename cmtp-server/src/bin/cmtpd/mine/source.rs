@@ -16,7 +16,7 @@ use uuid::{Builder, Uuid};
 use crate::mine::events;
 use crate::mine::records::{End, Next, Record, Records};
 use crate::mine::saved_position::Span;
-use crate::mine::tail::{self, is_finished};
+use crate::mine::tail;
 use crate::operator::Access;
 
 /// A queue.
@@ -155,13 +155,11 @@ impl Source {
                     && fs::canonicalize(&path).is_ok();
                 let _writer =
                     stays_open.then(|| File::options().write(true).open(&path)).transpose()?;
-                read_pipe(pipe, plan.is_complete, &plan, inputs)
+                read_pipe(pipe, &plan, inputs)
             }),
             Self::Stdin => in_thread("standard input".to_owned(), inputs, move |inputs| {
                 let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-                let is_complete =
-                    plan.is_complete || file.metadata()?.is_file() && is_finished(&file)?;
-                read_pipe(file, is_complete, &plan, inputs)
+                read_pipe(file, &plan, inputs)
             }),
         }
     }
@@ -180,8 +178,8 @@ fn in_thread(
     });
 }
 
-fn read_pipe(pipe: impl Read, is_complete: bool, plan: &Plan, inputs: &Inputs) -> io::Result<()> {
-    let mut records = Records::new(pipe, if is_complete { End::Complete } else { End::Cut });
+fn read_pipe(pipe: impl Read, plan: &Plan, inputs: &Inputs) -> io::Result<()> {
+    let mut records = Records::new(pipe, if plan.is_complete { End::Complete } else { End::Cut });
     let (mut batch, mut from) = (Vec::new(), QueuePosition::default());
     loop {
         let next = records.next()?;

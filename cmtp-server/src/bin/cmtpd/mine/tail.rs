@@ -123,9 +123,8 @@ pub(super) fn read(path: &Path, plan: &Plan, inputs: &Inputs) -> io::Result<()> 
     Ok(())
 }
 
-/// Returns whether a file seems to have no writer, so that its last line is complete even without a
-/// line ending.
-pub(super) fn is_finished(file: &File) -> io::Result<bool> {
+/// Returns whether a file seems to have no writer, so that nothing more will follow its last line.
+fn is_finished(file: &File) -> io::Result<bool> {
     Ok(age(Stamp::of(file)?) >= ABANDONED && !has_writer(file))
 }
 
@@ -180,7 +179,12 @@ impl<'a> FileTail<'a> {
             && !self.plan.follow
             && (self.plan.is_complete || role == Role::Live && is_finished(&file)?)
         {
-            batch = self.read(&file, stamp, End::Complete)?;
+            let last = self.read(&file, stamp, End::Complete)?;
+            // The writer may have crashed inside the line.
+            let is_write = |it: &Record| it.command.as_ref().is_ok_and(|it| it.target.is_write());
+            if self.plan.is_complete || !last.records.iter().any(is_write) {
+                batch = last;
+            }
         }
         if role == Role::Live {
             // At the start of a file no fingerprint shows that it was rotated before this read.
@@ -352,5 +356,5 @@ const UNFINISHED: &str = "was not sent because it lacks a final newline or a clo
 const BATCH_BYTES: u64 = 1024 * 1024;
 /// Interval between polls at the end of a file.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// After this long without a write, a file counts as complete.
+/// After this long without a write, a file counts as finished.
 const ABANDONED: Duration = Duration::from_secs(60);
