@@ -44,7 +44,7 @@ use cmtp_codec::input::is_duplex;
 use cmtp_policy::Readings;
 use cmtp_spec::{BusAuth, binding};
 use hyper::Method;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 
 pub(crate) use self::metrics::UpstreamMetrics;
 use crate::access::listener_policy::ListenerPolicy;
@@ -232,6 +232,7 @@ impl HttpService {
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
                 drops_trailers: http.upstreams.drops_trailers,
+                allows_compression: http.send.contains_key(ACCEPT_ENCODING.as_str()),
                 is_external,
                 sent,
                 api: api.as_ref().map(|mapper| Arc::clone(&mapper.api)),

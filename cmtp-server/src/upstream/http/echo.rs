@@ -74,6 +74,12 @@ impl SentSecrets {
         !self.0.is_empty() && BodyText::new(body, format).any_reading(|it| self.is_in(it))
     }
 
+    /// Returns whether [`Self::guard`] would miss a credential in a stream with these headers.
+    pub(super) fn may_hide_in_stream(&self, headers: &HeaderMap) -> bool {
+        let mut codings = headers.get_all(CONTENT_ENCODING).iter();
+        !self.0.is_empty() && codings.any(|it| !it.as_bytes().eq_ignore_ascii_case(b"identity"))
+    }
+
     /// Makes a streamed body fail before a credential.
     pub(super) fn guard(&self, segments: Segments, is_read: bool) -> Segments {
         if self.0.is_empty() {

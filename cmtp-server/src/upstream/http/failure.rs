@@ -41,6 +41,8 @@ pub(super) enum HttpFailure {
     TransferCoding,
     /// The body of a successful response has a credential that the route sends.
     Echo,
+    /// A stream is compressed, and so cannot be searched for the route's credential.
+    Compressed,
     /// A successful response outside gRPC has a trailer that may change its meaning.
     Trailer,
     /// A successful gRPC stream has a secret trailer.
@@ -114,6 +116,10 @@ impl HttpFailure {
             )),
             Self::Echo => unusable(
                 "the service's response has the route's credential, which no caller may get",
+            ),
+            Self::Compressed => unusable(
+                "the service compressed a stream, so the node cannot keep the route's credential out of it; \
+                 turn that off, or give the route's `send` an accept-encoding",
             ),
             Self::Trailer => unusable(
                 "the response ends with a trailer, which cannot pass and may report an error; \

@@ -37,6 +37,8 @@ pub(super) struct ResponseReader {
     pub(super) body_max: u64,
     pub(super) refusals_have_no_effect: bool,
     pub(super) drops_trailers: bool,
+    /// Whether the route sends its own `accept-encoding`.
+    pub(super) allows_compression: bool,
     /// Whether the service is another party's API.
     pub(super) is_external: bool,
     /// The credentials that the service gets.
@@ -97,6 +99,13 @@ impl ResponseReader {
                 true => Ok(reader.stream([])),
                 false => reader.read(budget).await,
             };
+        // [HTP-50]
+        if matches!(body, Ok(ResponseBody::Stream(..)))
+            && !self.allows_compression
+            && self.sent.may_hide_in_stream(&head.headers)
+        {
+            return Err(failed(HttpFailure::Compressed));
+        }
         let has_no_body =
             request.line.method == Method::HEAD || head.status == StatusCode::NOT_MODIFIED;
         if (has_no_body || has_length && matches!(body, Ok(ResponseBody::Stream(..))))

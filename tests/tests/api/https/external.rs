@@ -385,9 +385,17 @@ fn a_successful_response_with_the_routes_credential_fails_on_every_route() {
     let files = Home::empty();
     let file = files.file("key");
     fs::write(&file, format!("Bearer {KEY}")).unwrap();
-    for kind in ["", "external = true"] {
-        let public =
-            Public::hosted(&format!("{kind}\nsend = {{ authorization = {{ file = {file:?} }} }}"));
+    let coding = files.file("coding");
+    fs::write(&coding, "gzip").unwrap();
+    let own_coding = format!(", accept-encoding = {{ file = {coding:?} }}");
+    for (kind, more, compressed) in [("", "", 502), ("external = true", &*own_coding, 200)] {
+        let send = format!("send = {{ authorization = {{ file = {file:?} }}{more} }}");
+        let public = Public::hosted(&format!("{kind}\n{send}"));
+        let call = public.hosted_call("GET /").header(crate::api::upstream::HOLD, "1");
+        let sent = call.send(&public.door.address).unwrap();
+        let mut held = public.scene.upstream.held();
+        held.begin_events(&[("content-encoding", "gzip")]);
+        assert_eq!(sent.response().unwrap().head.status(), compressed);
         let headers = [("x-echo", KEY), ("connection", "close")];
         for (body, status) in [("fine".to_owned(), 200), (format!("you sent {KEY}"), 502)] {
             let response =
