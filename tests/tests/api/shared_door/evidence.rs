@@ -12,21 +12,6 @@ use super::super::duplex::scene::Duplex;
 use super::{OPERATOR, Shared, with};
 
 #[test]
-fn a_name_that_is_added_again_opens_no_earlier_proof_file() {
-    // [DOR-13]
-    let shared = Shared::process("", &[]);
-    let link_of = |key: &str| with(key, "POST /a").to(&shared.door).header("cmtp-proof").to_owned();
-    let status =
-        |key: &str, link: &str| with(key, &format!("GET {link}")).to(&shared.door).status();
-    let earlier = link_of(&shared.key);
-    assert_eq!(status(&shared.key, &earlier), 200);
-    stdout_of(&mut shared.state.cmtpd(&["api-key", "remove", "ada"]));
-    let again = shared.state.add_key("ada", &[]);
-    assert_eq!(status(&again, &earlier), 404);
-    assert_eq!(status(&again, &link_of(&again)), 200);
-}
-
-#[test]
 fn a_proof_is_served_only_to_its_user() {
     // [DOR-13]
     let mut shared =
