@@ -144,7 +144,7 @@ class Failures(Single):
             for directory in "", "recent/":
                 keys, records = (self.objects(it, directory + it) for it in ("keys", "records"))
                 self.assertEqual(*([name.rsplit("/", 1)[1] for name in names] for names in (keys, records)))
-            self.audit()
+            self.audit("--erasures", "100")
 
     def test_calls_continue_while_the_storage_is_down(self):
         self.node.line.cut()
