@@ -102,7 +102,8 @@ pub struct RestoreOptions {
     pub archive: Option<ArchiveSettings>,
     /// Whether the backup's API keys, members and secrets work even if they may have been removed or replaced since.
     pub keeps_api_keys: bool,
-    /// Whether to drop that access. If only the backup is left, a restore needs one of the two choices.
+    /// Whether to drop that access. If only the backup is left, and it has API keys or members, a restore needs one of
+    /// the two choices.
     pub drops_access: bool,
     /// Whether to rehearse the restore. The node may then still run.
     pub is_test: bool,
@@ -232,7 +233,8 @@ impl Restore<'_> {
         earlier.retain(|it| !ArchiveState::of(it).is_test());
         let has_source = own.is_some()
             || earlier.iter().any(|it| it.join(JOURNAL).exists() || it.join(DOORS).exists());
-        if !has_source {
+        // The copy may take hours.
+        if backup.is_some_and(|it| !has_source && !working_api_keys(it).is_empty()) {
             self.check_choice()?;
         }
         let watched = own.as_ref().filter(|_| !options.is_test);
@@ -289,6 +291,10 @@ impl Restore<'_> {
             .map(|own| removed.add_archive(own, &extended.notes, last_entry, was_signed));
         let has_archived_removals = archived.transpose().map_err(AuditError::from)? == Some(true);
         removed.access.apply(staging)?;
+        // A member's keys have only now left its journal.
+        if !has_source && !working_api_keys(staging).is_empty() {
+            self.check_choice()?;
+        }
         let from_archive = extended.tree.size - copied.size;
         if !options.is_test && !has_archived_removals && from_archive == 0 {
             if !removed.has_all_entries {

@@ -25,7 +25,7 @@ fn a_removed_permit_stays_removed() {
         lose(node.data());
         // The second restore replaces the result of the first.
         for _ in 0..2 {
-            node.cmtpd(&["restore", path(&backup), "--drop-access"]).succeeded();
+            node.cmtpd(&["restore", path(&backup)]).succeeded();
             assert!(!permit(&node).exists() && node.data().join("policies/default.cedar").exists());
         }
         node.restart();

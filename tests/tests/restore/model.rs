@@ -96,7 +96,7 @@ impl Model {
             _ => copy_back(&self.node, backup),
         }
         if way < 2 {
-            self.node.cmtpd(&["restore", path(backup), "--drop-access"]).succeeded();
+            self.node.cmtpd(&["restore", path(backup)]).succeeded();
         }
         self.journal = journal.clone();
         self.node.restart();

@@ -53,7 +53,8 @@ pub(crate) struct Restore {
     /// Keep the backup's API keys, members and secrets even if they may have been removed since.
     ///
     /// Without it, they work only if the old content or the archive confirms them. If there is neither,
-    /// the command needs this option or --drop-access. Known removals and changes of groups stay in force.
+    /// a backup with API keys or members needs this option or --drop-access. Known removals and changes of
+    /// groups stay in force.
     #[arg(long, alias = "keep-api-keys")]
     keep_access: bool,
     /// Drop the API keys, block the members and replace the secrets that nothing confirms.
