@@ -190,19 +190,22 @@ test("the user of a shared door is signed", async () => {
   rejected(await direct(service, { ...signed, headers }), 403, /was changed on its way/);
 });
 
-test("a key that leaves the set stops within a minute, but an unreadable set changes nothing", async (t) => {
+test("a key that leaves the set stops within a minute, and an unreadable set lasts a day", async (t) => {
   await viaNode("/json");
   fs.copyFileSync(jwks, local("copy.jwks"));
   const middleware = guard({ jwks: local("copy.jwks") });
   const url = await serve((request, response) => middleware(request, response, () => response.end("{}")));
   const [warn, clock] = [t.mock.method(process, "emitWarning", () => {}), t.mock.method(performance, "now", () => 0)];
   const other = JSON.stringify({ keys: [generateKeyPairSync("ed25519").publicKey.export({ format: "jwk" })] });
-  for (const [time, content, status] of [[0, "", 200], [60_000, "", 200], [119_000, other, 200], [120_000, other, 403]]) {
+  const own = fs.readFileSync(jwks, "utf8");
+  const minutes = [[0, "", 200], [60_000, "", 200], [119_000, other, 200], [120_000, other, 403]];
+  const days = [[180_000, own, 200], [86_400_000, "", 200], [86_580_000, "", 503], [86_581_000, own, 200]];
+  for (const [time, content, status] of [...minutes, ...days]) {
     clock.mock.mockImplementation(() => time);
     fs.writeFileSync(local("copy.jwks"), content);
     assert.equal((await direct(url, signed)).status, status);
   }
-  assert.equal(warn.mock.callCount(), 1);
+  assert.equal(warn.mock.callCount(), 2);
 });
 
 test("after a rotation, the new key starts to work and the old one stops", async () => {

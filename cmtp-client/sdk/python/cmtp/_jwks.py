@@ -25,7 +25,7 @@ class KeySet:
         self.keys: dict[str, bytes] = {}
         self._source: Path | SplitResult | None = None
         self._lock = threading.Lock()
-        self._attempted = -math.inf
+        self._attempted = self._loaded = -math.inf
         if isinstance(source, Mapping):
             self.keys = _parse(source)
         elif isinstance(source, str) and "://" in source:
@@ -34,7 +34,7 @@ class KeySet:
         else:
             self._source = Path(source).absolute()
             self.keys = _load(self._source)
-            self._attempted = time.monotonic()
+            self._attempted = self._loaded = time.monotonic()
 
     def is_due(self, key_id: str) -> bool:
         """Returns whether `refresh` must run before a signature with this key is checked."""
@@ -46,7 +46,7 @@ class KeySet:
         return isinstance(self._source, Path) or age >= _FETCH_INTERVAL
 
     def refresh(self, key_id: str) -> None:
-        """Reads the set again if that is due, and blocks meanwhile. A failure keeps the old keys."""
+        """Reads the set again if that is due, and blocks meanwhile. A failure keeps the old keys for a day."""
         if self._source is None or not self.is_due(key_id):
             return
         attempted = self._attempted
@@ -55,8 +55,11 @@ class KeySet:
                 return  # Another thread has just read it.
             try:
                 self.keys = _load(self._source)
+                self._loaded = time.monotonic()
             except (OSError, ValueError, http.client.HTTPException) as error:
                 _LOG.warning("can't load the node's keys: %s", error)
+                if time.monotonic() - self._loaded >= _STALE_MAX:
+                    self.keys = {}
             self._attempted = time.monotonic()
 
 
@@ -115,6 +118,8 @@ _LOG = logging.getLogger("cmtp")
 _FIX = "use the output of `cmtpd keys jwks`"
 # Seconds until a key that the node has replaced stops working, if no request has named the new one.
 _MAX_AGE = 60
+# Seconds for which the keys outlast failed reads. The node may have replaced a stolen one meanwhile.
+_STALE_MAX = 86_400
 # Seconds between fetches for unknown keys, which anyone can name.
 _FETCH_INTERVAL = 1
 _FETCH_TIMEOUT = 10

@@ -12,9 +12,11 @@ import sys
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
+from cmtp import _jwks
 
 SECRET = "0123456789abcdef0123456789abcdef"
 MAX_BODY = 3 << 20
@@ -226,6 +228,19 @@ def test_a_new_key_replaces_the_old_one_without_a_restart(site):
     until(lambda: send(by_url.door, "GET", "/a")[0] == 200)
     for service, headers in old.items():
         assert "key is unknown" in rejected(service.direct, "GET", "/a", headers=headers.items())
+
+
+def test_an_unreadable_key_set_lasts_a_day(tmp_path, monkeypatch):
+    text = json.dumps({"keys": [{"crv": "Ed25519", "kid": "a", "x": "A" * 43}]})
+    file = tmp_path / "node.jwks"
+    file.write_text(text)
+    monkeypatch.setattr(_jwks, "time", SimpleNamespace(monotonic=lambda: 0))
+    keys = _jwks.KeySet(file)
+    for now, content, is_known in [(86_000, "", True), (86_400, "", False), (86_401, text, True), (90_000, "", True)]:
+        monkeypatch.setattr(_jwks.time, "monotonic", lambda now=now: now)
+        file.write_text(content)
+        keys.refresh("a")
+        assert ("a" in keys.keys) == is_known, now
 
 
 def test_a_missing_key_file_stops_the_server(tmp_path):

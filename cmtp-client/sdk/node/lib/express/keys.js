@@ -42,6 +42,7 @@ export class NodeKeys {
   /** @type {Promise<void> | undefined} */
   #loading;
   #readAt = -Infinity;
+  #loadedAt = performance.now();
   #failure = "";
 
   /** @param {NonNullable<import("../express.js").RequireCallerOptions["jwks"]>} jwks */
@@ -73,14 +74,16 @@ export class NodeKeys {
     return key !== undefined && verify(null, text, key, signature);
   }
 
-  /** Keeps the previous keys if it fails. */
+  /** If it fails, it keeps the previous keys for a day. */
   async #load() {
     try {
       if (this.#read) this.#keys = keysOf(JSON.parse(await this.#read()));
+      this.#loadedAt = performance.now();
       this.#failure = "";
     } catch (error) {
-      if (this.#keys && !this.#failure) process.emitWarning(`cmtp: can't reload the node's keys, so the previous ones stay valid: ${describe(error)}`);
+      if (this.#keys && !this.#failure) process.emitWarning(`cmtp: can't reload the node's keys, so the previous ones stay valid for a day: ${describe(error)}`);
       this.#failure = describe(error);
+      if (performance.now() - this.#loadedAt >= STALE_MS) this.#keys = undefined;
     }
     this.#readAt = performance.now();
   }
@@ -135,5 +138,7 @@ const SECRET_MIN = 32;
 const RETRY_MS = 1000;
 /** The longest time for which a replaced key is still accepted. */
 const REFRESH_MS = 60_000;
+/** The time for which the keys outlast failed reads. The node may have replaced a stolen one meanwhile. */
+const STALE_MS = 86_400_000;
 const DOWNLOAD_MS = 10_000;
 const SET_MAX = 256 * 1024;
