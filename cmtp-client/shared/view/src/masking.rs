@@ -183,7 +183,7 @@ impl Masker {
             };
             let parts = self.parts(layer, has_body);
             if parts.iter().any(|it| it.place == 0 && it.text.is_none()) {
-                SearchGap::Encrypted.note(gap);
+                SearchGap::Unmaskable.note(gap);
             }
             if !parts.is_empty() {
                 let frame = Masked { layer: 0, parts, boxed: Bytes::new() };

@@ -13,6 +13,8 @@ pub enum SearchGap {
     Withheld,
     /// A masked part has no text, but the root key opens its original.
     Encrypted,
+    /// A compressed body is stored in clear, but may have a secret that can't be masked in its text.
+    Unmaskable,
     /// A body was not fully decoded.
     Body(TextGap),
     /// A body has a file that compresses its own text.
@@ -59,6 +61,7 @@ impl fmt::Display for SearchGap {
         f.write_str(match self {
             Self::Withheld => "a body, query or header was not recorded, or only its hash",
             Self::Encrypted => "a masked part is stored only encrypted; read it with `cmtpd unmask`",
+            Self::Unmaskable => "a compressed body has a secret, or is too large to check for one",
             Self::Body(gap) => return write!(f, "a body was not fully read, because {gap}"),
             Self::PackedFile => "a body has a PDF, ZIP or other compressed file",
             Self::Media => "a body has an image, audio or video",
