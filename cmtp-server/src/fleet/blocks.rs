@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
 use cmtp_codec::http::Attribution;
 use cmtp_codec::team::user_key;
@@ -61,6 +62,24 @@ impl Fleet {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    /// [FLT-17] Blocks the users whom a new node has removed, unless the fleet has decided on them.
+    pub(super) fn adopt_removals(
+        &self,
+        roster: &mut Roster,
+        report: &NodeReport,
+    ) -> Result<(), FleetError> {
+        if report.removed.is_empty() {
+            return Ok(());
+        }
+        let mut standing = StandingOrder::read(&self.archive, roster)?;
+        // One invalid key would make the order unreadable for every node.
+        for key in report.removed.iter().filter_map(|it| it.parse::<PublicKey>().ok()) {
+            // With this time, a change in another copy of the roster replaces it.
+            standing.users.entry(key.to_string()).or_insert(Block { time: 0, blocked: true });
+        }
+        self.list_standing_order(roster, standing)
     }
 
     /// Stores `standing` with a new salt, and puts it into `roster`.

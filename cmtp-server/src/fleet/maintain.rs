@@ -102,7 +102,10 @@ impl Fleet {
             }
             for applicant in self.applicants(roster, storage_time)? {
                 match certify(roster, &applicant, key, address) {
-                    Ok(done) => result.done.push(done),
+                    Ok(done) => {
+                        self.adopt_removals(roster, &applicant.report)?;
+                        result.done.push(done);
+                    }
                     Err(problem) => result
                         .problems
                         .push(format!("{} is not certified: {problem}", applicant.report.name)),

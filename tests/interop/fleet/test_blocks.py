@@ -56,7 +56,8 @@ class Blocks(Fleet):
         self.certify(first.start(), new)
         self.assertEqual(self.statuses(new), [403, 200])
 
-    def test_a_block_outlasts_an_erasure_and_lifts_no_other(self):
+    def test_a_block_outlasts_an_erasure_and_so_does_a_single_nodes_removal(self):
+        # [FLT-17]
         node = self.add_node()
         config = node.config.read_text()
         node.configure("")
@@ -64,6 +65,8 @@ class Blocks(Fleet):
         node.stop()
         node.config.write_text(config)
         self.certify(node.launch())
+        [other] = self.start(1)
+        self.assertEqual(self.statuses(other), [200, 403])
         node.call(self.ada, b"private")
         self.assertIn("cmtpd fleet block", node.cmtpd("member", "remove", "api_key/ada", "--this-node", code=1).stderr)
         self.fleet("block", "api_key/ada")
@@ -72,6 +75,8 @@ class Blocks(Fleet):
         self.assertIn("done on every node: 1 messages", self.maintain().stdout)
         node.stop()
         self.assertEqual(self.statuses(node.start()), [403, 403])
-        self.assertEqual(self.status()["blocked"], 1)
+        self.assertEqual(self.status()["blocked"], 2)
+        self.fleet("block", "api_key/bob", "--lift")
+        self.assertEqual([self.statuses(it) for it in (node, other)], [[403, 200]] * 2)
         self.assertIn("has not blocked", self.fleet("block", "api_key/adda", "--lift", code=1).stderr)
         self.assertIn("only the API", self.fleet("block", "api/acme", code=1).stderr)

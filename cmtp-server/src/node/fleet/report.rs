@@ -33,6 +33,9 @@ pub(crate) struct NodeReport {
     pub(crate) silence: Pace,
     /// The digest of the blocks that it has applied.
     pub(crate) blocks: Option<String>,
+    /// Until it is certified, the keys that it has removed from its team as a single node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) removed: Vec<String>,
     /// For the orders in `erased`, the messages that it could not search, and that the preview did not have.
     #[serde(default)]
     pub(crate) unsearched: BTreeMap<String, Vec<u64>>,

@@ -65,6 +65,7 @@ impl Node {
         let keys = self.pipeline.iam.keys.get();
         let is_waiting = self.is_waiting_for_fleet();
         let policies = policy_digest(self.pipeline.iam.policies.get().policies().note());
+        let removed = if self.is_certified() { Vec::new() } else { self.removed_keys() };
         on_own_thread(move || {
             let api_keys = api_key_digests(&live.config).collect();
             let is_behind =
@@ -91,6 +92,7 @@ impl Node {
                 is_behind,
                 silence: pace,
                 blocks: state.blocks.map(|it| it.to_string()),
+                removed,
                 unsearched: unsearched
                     .map(|(id, it)| (id.clone(), it.unsearched.clone()))
                     .collect(),
@@ -100,6 +102,13 @@ impl Node {
             Draft { report, occasion, is_waiting, pace, keys }.send(&fleet)
         })
         .await
+    }
+
+    fn removed_keys(&self) -> Vec<String> {
+        self.pipeline.iam.sessions.with_team(|team| {
+            let keys = team.after(None).map(|(key, _)| key);
+            keys.filter(|key| team.is_removed(key)).map(ToString::to_string).collect()
+        })
     }
 }
 
