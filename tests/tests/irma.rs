@@ -54,7 +54,7 @@ fn providers_can_share_a_server_and_require_a_value() {
     let server = Server::start();
     let table = |name: &str, level: &str| {
         let table = server.table("").replace("\"yivi\"", &format!("\"{name}\""));
-        table.replace(&format!("\"{CARD}\""), &format!("\"{CARD}.level={level}\""))
+        table.replace(&format!("= \"{CARD}\""), &format!("= \"{CARD}.level={level}\""))
     };
     let (node, home) =
         (start_node(&(table("masters", "MSc") + &table("yivi", "PhD"))), Home::new());

@@ -27,6 +27,8 @@ pub struct IrmaSettings {
     pub groups: BTreeMap<String, IrmaId>,
     /// The grant's attributes, each with the IRMA attribute that supplies it.
     pub attributes: BTreeMap<String, IrmaId>,
+    /// The credentials whose scheme has no revocation. All others need a proof of non-revocation.
+    pub irrevocable: Vec<String>,
     /// Maximum lifetime of a session that this provider contributed to.
     pub grant_seconds: u64,
 }
@@ -47,6 +49,11 @@ impl IrmaSettings {
     /// Returns everything that a login must disclose.
     pub(crate) fn ids(&self) -> impl Iterator<Item = &IrmaId> {
         self.groups.values().chain(self.attributes.values())
+    }
+
+    /// Returns whether a login must prove that the credential of `id` is not revoked.
+    pub(crate) fn is_revocable(&self, id: &IrmaId) -> bool {
+        !self.irrevocable.contains(&id.credential)
     }
 
     /// Validates the keys that are specific to this kind.
@@ -78,6 +85,7 @@ impl IrmaSettings {
             groups: parse_all(groups, is_group).ok_or_else(|| invalid("groups", GROUP_FORM))?,
             attributes: parse_all(table.attributes, is_attribute)
                 .ok_or_else(|| invalid("attributes", ATTRIBUTE_FORM))?,
+            irrevocable: table.irrevocable.unwrap_or_default(),
             grant_seconds: table.grant_seconds.unwrap_or(GRANT_SECONDS),
         };
         settings.check()?;
@@ -112,6 +120,7 @@ impl IrmaSettings {
             key: Some(self.key.clone()),
             requestor: Some(self.requestor.clone()),
             secret_file: Some(self.secret_file.clone()),
+            irrevocable: Some(self.irrevocable.clone()).filter(|it| !it.is_empty()),
             grant_seconds: Some(self.grant_seconds),
             groups: Some(Groups::Irma(texts(&self.groups))),
             attributes: texts(&self.attributes),

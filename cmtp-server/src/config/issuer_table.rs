@@ -27,6 +27,7 @@ pub(super) struct IssuerTable {
     pub(super) key: Option<PathBuf>,
     pub(super) requestor: Option<String>,
     pub(super) secret_file: Option<PathBuf>,
+    pub(super) irrevocable: Option<Vec<String>>,
     pub(super) grant_seconds: Option<u64>,
     pub(super) groups: Option<Groups>,
     pub(super) bind: Option<String>,
@@ -144,6 +145,7 @@ impl IssuerTable {
             ("key", self.key.is_some()),
             ("requestor", self.requestor.is_some()),
             ("secret-file", self.secret_file.is_some()),
+            ("irrevocable", self.irrevocable.is_some()),
         ];
         let (foreign, kind) = if is_irma { (&of_oidc[..], "oidc") } else { (&of_irma[..], "irma") };
         let found = foreign.iter().find(|(_, is_set)| *is_set);

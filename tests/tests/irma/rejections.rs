@@ -34,9 +34,9 @@ fn each_bad_result_is_rejected_by_name() {
     let result = server.result(&server.last_token());
     let (claims, file) = (claims_of(&result), server.file("result.jwt"));
     let config = format!("data = {:?}\n{}", node.data(), server.table(LEVEL));
-    let check = |result: &str| {
+    let check_with = |config: &str, result: &str| {
         fs::write(&file, result).unwrap();
-        let mut command = issuer_check(&server, &config);
+        let mut command = issuer_check(&server, config);
         let output = command
             .args(["--json", "--persona", &home.did, "--code", code, "--token"])
             .arg(&file)
@@ -50,6 +50,7 @@ fn each_bad_result_is_rejected_by_name() {
             .trim_start_matches("outside-")
             .to_owned()
     };
+    let check = |result: &str| check_with(&config, result);
     let changed = |pointer: &str, value: Value| {
         let mut claims = claims.clone();
         *claims.pointer_mut(pointer).unwrap() = value;
@@ -102,6 +103,13 @@ fn each_bad_result_is_rejected_by_name() {
     ] {
         assert_eq!(changed(pointer, value), "irma-attribute", "{pointer}");
     }
+    let revocable = config.replace("irrevocable", "#");
+    let mut proved = claims.clone();
+    assert_eq!(check_with(&revocable, &result), "irma-attribute");
+    proved["disclosed"][0][0]["notrevoked"] = json!(true);
+    assert_eq!(check_with(&revocable, &server.sign(&proved)), "valid");
+    proved["disclosed"][0][0]["notrevokedbefore"] = json!(1);
+    assert_eq!(check_with(&revocable, &server.sign(&proved)), "irma-attribute");
     assert_eq!(changed("/exp", json!(claims["iat"].as_u64().unwrap() - 120)), "expired");
     assert_eq!(changed("/iss", json!("other")), "issuer");
     assert_eq!(check(&sign(&KeyPair::generate(KeySize::Rsa2048).unwrap(), &claims)), "signature");
@@ -131,6 +139,9 @@ fn issuer_check_tests_the_server() {
         .output()
         .unwrap();
     assert!(other.err().contains("must be its jwt_issuer"), "{other:?}");
+    let revocable = server.table("").replace("irrevocable", "#");
+    let rejection = issuer_check(&server, &revocable).output().unwrap().exited(1).err();
+    assert!(rejection.contains("revocation not enabled in scheme"), "{rejection}");
     fs::write(server.file("irma-request.key"), "A".repeat(43)).unwrap();
     assert!(error(&server).contains("rejects the node's request"));
     let open = Server::start_with(|config| {

@@ -3,7 +3,7 @@
 mod check;
 mod result;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
@@ -73,11 +73,17 @@ impl Irma {
                 false => json!([attributes.into_iter().map(attribute).collect::<Value>()]),
             }
         });
-        json!({
+        let mut request = json!({
             "@context": "https://irma.app/ld/request/signature/v2",
             "message": text.to_string(),
             "disclose": disclose.collect::<Value>(),
-        })
+        });
+        let revocable = self.settings.ids().filter(|id| self.settings.is_revocable(id));
+        let revocable = BTreeSet::from_iter(revocable.map(|id| &id.credential));
+        if !revocable.is_empty() {
+            request["revocation"] = json!(revocable);
+        }
+        request
     }
 }
 

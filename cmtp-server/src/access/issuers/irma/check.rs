@@ -53,7 +53,8 @@ pub enum IrmaServerError {
     /// The server rejects the node's requests.
     #[error(
         "the server rejects the node's request with {status} ({description:?}); check `requestor`, \
-         `secret-file`, the IDs, that requestor's sign_perms, and both clocks"
+         `secret-file`, the IDs, that requestor's sign_perms, and both clocks. List a credential \
+         without revocation in `irrevocable`"
     )]
     Rejected {
         /// The HTTP status.

@@ -17,7 +17,7 @@ use crate::access::issuers::claims::{
     check_size, check_times, display_claim, is_plain, wrong_issuer,
 };
 use crate::access::issuers::error::{IssuerError, IssuerRefusal};
-use crate::config::IrmaId;
+use crate::config::{IrmaId, IrmaSettings};
 
 /// The parts of the login text that a result must have. A node checks all of them.
 #[derive(Clone, Debug, Default)]
@@ -120,12 +120,12 @@ impl Irma {
                     .ids()
                     .any(|it| it.credential == id.credential && it.attribute.is_some());
             if !is_implied {
-                disclosed_value(&disclosed, id)?;
+                disclosed_value(&disclosed, id, settings)?;
             }
             subject.groups.insert(format!("{}/{group}", settings.name));
         }
         for (attribute, id) in &settings.attributes {
-            let value = disclosed_value(&disclosed, id)?;
+            let value = disclosed_value(&disclosed, id, settings)?;
             if !is_plain(value) || value.len() as u64 > limits::ATTRIBUTE_MAX {
                 let detail = format_args!("{id} is empty, too long, or has control characters");
                 return Err(IssuerError::IrmaAttribute.with_detail(detail));
@@ -151,7 +151,11 @@ fn check_one_card(signature: &Value) -> Result<(), IssuerRefusal> {
 }
 
 /// [ISS-22] Returns the value of `id`, which MUST be there exactly once, and be `PRESENT`.
-fn disclosed_value<'a>(disclosed: &[&'a Value], id: &IrmaId) -> Result<&'a str, IssuerRefusal> {
+fn disclosed_value<'a>(
+    disclosed: &[&'a Value],
+    id: &IrmaId,
+    settings: &IrmaSettings,
+) -> Result<&'a str, IssuerRefusal> {
     let name = id.id();
     let error =
         |fault: &str| IssuerError::IrmaAttribute.with_detail(format_args!("{name} {fault}"));
@@ -162,6 +166,11 @@ fn disclosed_value<'a>(disclosed: &[&'a Value], id: &IrmaId) -> Result<&'a str, 
     }
     if item["status"] != "PRESENT" {
         return Err(error(&format!("has the status {}", item["status"])));
+    }
+    // The server adds a time if the proof is older than it tolerates.
+    let is_current = item["notrevoked"] == true && item["notrevokedbefore"].is_null();
+    if settings.is_revocable(id) && !is_current {
+        return Err(error("has no current proof of non-revocation"));
     }
     let value = item["rawvalue"].as_str().ok_or_else(|| error("has no value"))?;
     if id.value.as_ref().is_some_and(|required| required != value) {
