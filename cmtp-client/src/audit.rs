@@ -46,9 +46,7 @@ use cmtp_view::Expectations;
 use crate::audit::checkpoints::Seen;
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 #[doc(hidden)]
-pub use crate::audit::checkpoints::{
-    keep_archived, keep_end, keep_roster, kept_roster, roster_file,
-};
+pub use crate::audit::checkpoints::{keep_archived, keep_end, keep_roster, kept_roster};
 pub use crate::audit::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
@@ -69,6 +67,8 @@ pub use crate::audit::verdict::{AuditVerdict, ReportCheck};
 use crate::audit::workers::{Batch, Workers};
 use crate::home::Home;
 use crate::trust::known_nodes::KnownNodes;
+#[doc(hidden)]
+pub use crate::trust::known_rosters::roster_file;
 
 /// Options for an [`Audit`].
 #[derive(Clone, Debug, Default)]

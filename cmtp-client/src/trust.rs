@@ -5,6 +5,7 @@ pub(crate) mod known_keys;
 pub(crate) mod known_logs;
 pub(crate) mod known_nodes;
 pub(crate) mod known_peers;
+pub(crate) mod known_rosters;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

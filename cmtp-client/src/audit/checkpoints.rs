@@ -14,6 +14,7 @@ use cmtp_codec::{PublicKey, Verified};
 use crate::audit::error::AuditError;
 use crate::home::Home;
 use crate::trust::known_logs::{KnownLogs, set_aside};
+use crate::trust::known_rosters::{self, ARCHIVES, roster_file};
 
 /// A checkpoint that the user has seen.
 #[derive(Clone, Copy, Debug)]
@@ -190,11 +191,8 @@ pub fn keep_archived(
 /// # Errors
 /// [`AuditError`] names the file.
 pub fn kept_roster(home: &Home, fleet: &PublicKey) -> Result<Option<Verified<Roster>>, AuditError> {
-    let path = roster_file(home, fleet);
-    match fs::read(&path).and_then(|bytes| Roster::verify(&bytes).map_err(io::Error::other)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|source| AuditError::Io { path, source }),
-    }
+    known_rosters::read(home, fleet)
+        .map_err(|source| AuditError::Io { path: roster_file(home, fleet), source })
 }
 
 /// Stores the text of a fleet's roster.
@@ -203,11 +201,6 @@ pub fn kept_roster(home: &Home, fleet: &PublicKey) -> Result<Option<Verified<Ros
 /// [`AuditError`] names the file.
 pub fn keep_roster(home: &Home, fleet: &PublicKey, text: &[u8]) -> Result<(), AuditError> {
     write_archived(home, &roster_file(home, fleet), text)
-}
-
-/// Returns the path of a fleet's stored roster.
-pub fn roster_file(home: &Home, fleet: &PublicKey) -> PathBuf {
-    archive_file(home, fleet).with_extension(ROSTER)
 }
 
 fn write_archived(home: &Home, path: &Path, bytes: &[u8]) -> Result<(), AuditError> {
@@ -278,6 +271,3 @@ const REPORTED: &str = "reported";
 const ACCEPTED: &str = "accepted";
 /// Maximum number of older checkpoints stored per node.
 const OLDER_MAX: usize = 64;
-/// The directory with the checkpoints and rosters of archives in S3.
-const ARCHIVES: &str = "archives";
-const ROSTER: &str = "roster";

@@ -13,14 +13,20 @@ pub(super) struct KeyLists {
     stored: Option<KnownKeys>,
     lists: RwLock<Vec<Arc<Verified<KeyList>>>>,
     notify: Option<fn(&str)>,
+    /// The nodes that the stored roster of the pinned fleet has revoked.
+    revoked: Vec<PublicKey>,
     /// The list of the latest response, if that was sealed with a key that another list has replaced.
     pub(super) outdated: RwLock<Option<Arc<Verified<KeyList>>>>,
 }
 
 impl KeyLists {
-    pub(super) fn new(stored: Option<KnownKeys>, notify: Option<fn(&str)>) -> Self {
+    pub(super) fn new(
+        stored: Option<KnownKeys>,
+        revoked: Vec<PublicKey>,
+        notify: Option<fn(&str)>,
+    ) -> Self {
         let lists = stored.as_ref().and_then(|it| it.all().ok()).unwrap_or_default();
-        Self { stored, lists: RwLock::new(lists), notify, outdated: RwLock::default() }
+        Self { stored, lists: RwLock::new(lists), notify, revoked, outdated: RwLock::default() }
     }
 
     /// Verifies a list that has arrived, and returns the newest list of its node.
@@ -31,6 +37,10 @@ impl KeyLists {
 
     /// [INL-6] Returns the objection of another list to a seal that `own` allows.
     pub(super) fn objection(&self, seal: &Seal, own: &KeyList) -> Option<BadProof> {
+        // [FLT-6] A new call is never under the tree that the roster lists.
+        if self.revoked.contains(&own.root) {
+            return Some(BadProof::RevokedNode);
+        }
         if self.lists.read().iter().any(|it| it.root == own.root && it.is_marked(&seal.key)) {
             return Some(BadProof::StolenKey);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::{ProxyUse, client_builder, text};
-use cmtp_codec::fleet::{Certificate, Pin};
+use cmtp_codec::fleet::{Certificate, NodeState, Pin};
 use cmtp_codec::http::{ApiName, McpEndpoint};
 use cmtp_codec::inline;
 use cmtp_codec::{KeyList, PublicKey, Verified};
@@ -26,6 +26,7 @@ use crate::https::key_lists::KeyLists;
 use crate::https::url::HttpsUrl;
 use crate::trust::known_domains::KnownDomains;
 use crate::trust::known_keys::KnownKeys;
+use crate::trust::known_rosters;
 
 /// The API behind one host name of a node's or a fleet's HTTPS listener. Clones share their connections.
 ///
@@ -59,7 +60,7 @@ pub struct HttpsOptions {
     pub token: Option<String>,
     /// The node or the fleet to expect. Default: the one that the domain had at its first use.
     pub pin: Option<Pin>,
-    /// The directory with the known domains and key lists. Without one, `pin` is required.
+    /// The directory with the known domains, key lists and rosters. Without one, `pin` is required.
     pub home: Option<Home>,
     /// Receives the notices of a new pin, and of a key that the node has declared stolen.
     pub notify: Option<fn(&str)>,
@@ -118,8 +119,9 @@ impl HttpsNode {
             found.ok_or_else(|| invalid(&format!("{}; {NO_LISTENER}", fetched.status)))?;
         let pin = document::pin_in(&found).map_err(|cause| invalid(&cause))?;
         check_pin(&url, pin, &options)?;
-        let key_lists =
-            KeyLists::new(options.home.as_ref().map(KnownKeys::in_home), options.notify);
+        let home = options.home.as_ref();
+        let revoked = revoked_nodes(home, pin)?;
+        let key_lists = KeyLists::new(home.map(KnownKeys::in_home), revoked, options.notify);
         let body_max = body_max.min(BODY_MAX);
         Ok(Self(Arc::new(Listener {
             client,
@@ -321,6 +323,16 @@ impl fmt::Debug for HttpsOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpsOptions").field("pin", &self.pin).finish_non_exhaustive()
     }
+}
+
+fn revoked_nodes(home: Option<&Home>, pin: Pin) -> Result<Vec<PublicKey>, HttpsError> {
+    let (Some(home), Pin::Fleet(fleet)) = (home, pin) else { return Ok(Vec::new()) };
+    let roster = known_rosters::read(home, &fleet).map_err(|error| {
+        let file = known_rosters::roster_file(home, &fleet);
+        HttpsError::Untrusted(format!("can't read the roster {}: {error}", file.display()))
+    })?;
+    let nodes = roster.iter().flat_map(|it| &it.nodes);
+    Ok(nodes.filter(|it| it.state == NodeState::Revoked).map(|it| it.did).collect())
 }
 
 /// [INL-9] Compares the document's pin with the expected one, and stores it if the domain is new.

@@ -112,9 +112,10 @@ impl ProvedResponse {
         let mismatch =
             self.mismatch().map(|cause| format!("the node has got another request: {cause}"));
         let conflict = self.reader.conflict.as_ref();
-        mismatch
-            .or(conflict
-                .map(|cause| format!("the response is rejected, because {cause}: {OUTDATED}")))
+        mismatch.or(conflict.map(|cause| match cause {
+            BadProof::RevokedNode => format!("the response is rejected, because {cause}"),
+            _ => format!("the response is rejected, because {cause}: {OUTDATED}"),
+        }))
     }
 
     /// [INL-12] Returns a warning if the proof's date is not that of the call, by this machine's clock.

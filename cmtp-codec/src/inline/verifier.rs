@@ -110,6 +110,9 @@ pub enum BadProof {
     /// A newer key list of the node does not allow the sealing key.
     #[error("it is signed with a key that the node has replaced")]
     ReplacedKey,
+    /// The fleet's roster lists the signer as revoked.
+    #[error("it is from a node that its fleet has revoked")]
+    RevokedNode,
 }
 
 impl InlineVerifier {

@@ -90,3 +90,7 @@ class InlineProofs(Fleet):
         roster = self.folder / "roster"
         roster.write_bytes(self.storage.request("GET", f"records/{self.prefix}/fleet/roster"))
         self.assertIn("has revoked the node", self.cmtp("verify", file, "--pin", self.pin, "--roster", roster, code=5).stdout)
+        # [FLT-6] An audit stores the roster.
+        self.audit()
+        rejected = self.cmtp("call", f"http://localhost:{node.port}/v1/orders", "--token", self.ada, code=5)
+        self.assertIn("its fleet has revoked", rejected.stderr)

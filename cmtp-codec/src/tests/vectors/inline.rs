@@ -132,7 +132,7 @@ const fn cause(error: &BadProof) -> &'static str {
         BadProof::Invalid(_) => "invalid",
         BadProof::NotInNode => "not-in-node",
         BadProof::NotDurable => "not-durable",
-        BadProof::StolenKey | BadProof::ReplacedKey => "stolen-key",
+        BadProof::StolenKey | BadProof::ReplacedKey | BadProof::RevokedNode => "stolen-key",
         BadProof::Process => "process",
     }
 }
