@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_spec::EntryType;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::cluster::member::MemberState;
-use crate::config::LOG;
+use crate::config::{Config, LOG};
 use crate::listeners::monitoring::Pages;
 use crate::node::archive::ArchiveState;
 use crate::node::warnings::WarningSubject;
@@ -17,10 +18,11 @@ use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{LEVEL, ProblemKind, REMOVED, Role};
 
 impl MemberState {
-    /// Returns a warning if the cluster stores content that this member's own file would withhold.
+    /// Returns a warning if another leader would store content that this member's own file withholds.
     fn withholding_warning(&self) -> Option<String> {
         let own = Some(self.standby.local.withheld_items()).filter(|it| !it.is_empty())?;
-        let shared = self.shared_config().ok()?;
+        let entry = self.standby.replica.note(EntryType::CONFIG).ok().flatten()?;
+        let shared = Config::default().with_shared(&String::from_utf8_lossy(&entry)).ok()?;
         (!own.is_subset(&shared.withheld_items())).then(|| NOT_WITHHELD.to_owned())
     }
 
@@ -146,7 +148,7 @@ impl Pages for MemberState {
     }
 }
 
-const NOT_WITHHELD: &str = "the cluster stores calls to paths that this member's file withheld at its start; run `cmtpd cluster apply`, or restart the member if you have removed them";
+const NOT_WITHHELD: &str = "the cluster's configuration lacks paths that this member's file withheld at its start; run `cmtpd cluster apply`, or restart the member if you have removed them";
 const CATCHING_UP: &str = "this member has not caught up with a leader since its start";
 const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, or the others \
                          cannot reach its address";

@@ -6,11 +6,14 @@ use crate::config::{ApiKeysByApi, Config, ConfigError};
 
 impl Config {
     /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
-    /// cluster's newest `config` entry. Only the machine's own settings come from `self`.
+    /// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,
+    /// come from `self`.
     pub(crate) fn with_shared(&self, entry: &str) -> Result<Self, ConfigError> {
         // The limits are local too, but those of the entry cap its `body-max`.
         let mut config = Self::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
         config.api_keys = Some(api_keys_of(entry)?.unwrap_or_default());
+        // Stored content can't be taken back, so this does not wait for `cmtpd cluster apply`.
+        config.withhold_like(self);
         let Self { listen, threads, data, bus, http, http_hosts, https, policy, limits, .. } =
             self.clone();
         config.journal.segment_bytes = self.journal.segment_bytes;

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use super::prefixes::Prefix;
 use super::route::RouteEntry;
-use super::{Config, HttpRouteError, NatsRoute, api_of};
+use super::{Config, HttpRouteError, NatsRoute, RouteConfig, api_of};
 
 /// The keys `withhold-request`, `withhold-response` and `keep-secrets` of an API route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +66,23 @@ impl WithheldPaths {
         Self { nats_prefix: Some(format!("/{}", prefix.replace('.', "/"))), ..self }
     }
 
+    /// Adds the paths that `other` withholds.
+    fn include(&mut self, other: &Self) {
+        for (list, more) in
+            [(&mut self.request, &other.request), (&mut self.response, &other.response)]
+        {
+            let mut items = Vec::from_iter(list.items());
+            for item in more.items() {
+                if !items.contains(&item) {
+                    items.push(item);
+                }
+            }
+            if let Some(both) = PathList::new(&items) {
+                *list = both;
+            }
+        }
+    }
+
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
         let items =
             |list: &PathList| (!list.is_empty()).then(|| list.items().map(str::to_owned).collect());
@@ -119,6 +136,22 @@ impl WithheldPaths {
 }
 
 impl Config {
+    /// Adds the paths that `other` withholds at an API of the same name.
+    pub(super) fn withhold_like(&mut self, other: &Self) {
+        for route in &mut self.routes {
+            let mut wider = route.clone();
+            let Some(api) = wider.to.api_mut() else { continue };
+            let mut others = other.routes.iter().filter_map(api_of);
+            let Some(same) = others.find(|it| it.name == api.name) else { continue };
+            let before = api.withheld.clone();
+            api.withheld.include(&same.withheld);
+            // The path of a tool is valid only with the route's other keys, such as `mcp`.
+            if api.withheld != before && RouteConfig::from_entry(wider.to_entry()).is_ok() {
+                *route = wider;
+            }
+        }
+    }
+
     /// Returns a line for each item of each API's lists, to compare two configurations.
     pub(crate) fn withheld_items(&self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();

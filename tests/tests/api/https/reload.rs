@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use super::super::client::Call;
 use super::super::upstream::Upstream;
-use super::{CONFIG, Public, add_key};
+use super::withheld::has_entry;
+use super::{CONFIG, Public, add_key, with};
 
 #[test]
 fn a_reload_is_in_force_when_the_command_returns() {
@@ -237,19 +238,25 @@ fn each_member_reports_what_its_own_file_cannot_change() {
 }
 
 #[test]
-fn a_member_warns_of_a_withheld_path_that_the_cluster_lacks() {
-    let route = "[[route]]\napi = \"a\"\nto = \"http://127.0.0.1:1\"\n";
-    let mut cluster = Cluster::single_node(route, None);
+fn a_leader_withholds_a_path_that_only_its_file_lists() {
+    // [CLU-25]
+    let upstream = Upstream::start();
+    let config = CONFIG.replace("UPSTREAM", &upstream.url());
+    let mut cluster = Cluster::single_node(&config.replace("PORT", "0"), None);
+    let key = add_key(&cluster[1], &["ada"]);
     cluster.init();
     let address = format!("127.0.0.1:{}", reserve_port());
-    let text = format!("{route}withhold-request = [\"/login\"]\n[http]\nlisten = \"{address}\"");
-    fs::write(cluster[1].data().join("cmtpd.toml"), text).unwrap();
-    cluster.stop(1);
-    cluster[1].restart();
-    until("the member warns", || {
-        let health = crate::api::client::Call::new("GET /healthz").try_to(&address).ok()?;
-        health.text().contains("this member's file withheld").then_some(())
-    });
+    let more = format!("withhold-request = [\"/cards\"]\n[http]\nlisten = \"{address}\"\n[https]");
+    let listeners = cluster.restart_with_ports(&config.replace("[https]", &more));
+    for (path, body) in [("/cards", "4242424242424242"), ("/orders", "seven apples")] {
+        let call = with(&key, &format!("POST {path}")).body(body);
+        until("the member serves", || {
+            call.try_to(&listeners[&1]).ok().filter(|it| it.status() == 200)
+        });
+        assert_eq!(has_entry(cluster[1].data(), body), path == "/orders");
+    }
+    let health = Call::new("GET /healthz").try_to(&address).unwrap();
+    assert!(health.text().contains("this member's file withheld"), "{health}");
 }
 
 #[test]
