@@ -26,6 +26,7 @@ mod joining;
 mod leadership;
 mod member;
 mod member_config;
+mod peer_logs;
 mod progress;
 mod pruning;
 mod recover;

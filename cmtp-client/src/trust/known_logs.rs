@@ -255,6 +255,22 @@ impl KnownLogs {
         seen
     }
 
+    /// Stores a checkpoint that another machine of the same party has verified, if it is later than the known one.
+    ///
+    /// # Errors
+    /// As [`KnownLogs::last`].
+    #[doc(hidden)]
+    pub fn adopt(&self, node: &PublicKey, note: &SignedCheckpoint) -> Result<(), KnownLogsError> {
+        let order = |it: &SignedCheckpoint| {
+            let Checkpoint { origin, size, .. } = it.untrusted();
+            (parse_log_origin(origin).map(|(_, number)| number), *size)
+        };
+        if self.last(node)?.is_none_or(|last| order(&last) < order(note)) {
+            let _or_stored_meanwhile = self.store(node, note)?;
+        }
+        Ok(())
+    }
+
     /// Stores a verified checkpoint, and returns whether it is newer than the stored one.
     fn store(
         &self,

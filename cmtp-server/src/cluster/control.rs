@@ -54,6 +54,8 @@ pub(super) enum Control {
     LastEntry,
     /// `Vec<PathBuf>`: the member's data from before a restore.
     ReplacedData,
+    /// `BTreeMap<String, PeerLogState>`: the member's knowledge of each peer's log, by DID.
+    PeerLogs,
     /// A command for the leader. `Option` of its response, or `None` from another member.
     Leader(LeaderCommand),
 }
@@ -163,6 +165,7 @@ impl MemberState {
                 let data = self.standby.local.data.clone();
                 serde_json::to_value(spawn_blocking(move || replaced_data(&data)).await??)?
             }
+            Control::PeerLogs => json!(self.peer_logs().await?),
             Control::Leader(command) => {
                 match self.leading().filter(|it| it.successor.borrow().is_none()) {
                     Some(leadership) => self.command(&leadership, command).await?,

@@ -292,6 +292,7 @@ impl Member {
             () = self.state.keep_logging_problems() => None,
             () = self.state.keep_address() => None,
             () = self.state.keep_stamps() => None,
+            () = self.state.keep_peer_logs() => None,
             () = self.state.keep_checking_journal() => None,
             () = standby.replica.keep_clean(consensus) => None,
             () = self.state.keep_pruned() => None,

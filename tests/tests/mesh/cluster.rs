@@ -146,8 +146,26 @@ async fn a_new_leader_resumes_the_write_that_the_old_one_forwarded() {
     assert_eq!((answer.status(), answer.body()), (Status::OK, Some("paid".into())));
     assert_eq!(counter.count("order 1"), 1);
 
-    // A member without the directory leaves the peers alone. An empty directory removes them.
+    // [MSH-5] The old leader's checkpoint of the peer, and a conflict, reach every member.
+    let name = format!("peer-logs/conflict-{}", bank.did.trim_start_matches("did:key:"));
+    fs::write(shop[leader].data().join(&name), "a fork").unwrap();
     shop[leader].restart();
+    for id in shop.ids() {
+        let has_both = async || {
+            let checkpoints = fs::read_dir(shop[id].data().join("peer-logs/logs"));
+            checkpoints.is_ok_and(|it| it.count() > 0) && shop[id].data().join(&name).exists()
+        };
+        until("the member has the checkpoint and the conflict", has_both).await;
+    }
+    fail_over(&mut shop);
+    read(&ada, &echo, Status::UNAVAILABLE).await;
+    block_in_place(|| succeeds(&shop[1], &["peer", "accept", "bank"]));
+    read(&ada, &echo, Status::OK).await;
+    for id in shop.ids() {
+        until("the conflict has ended", async || !shop[id].data().join(&name).exists()).await;
+    }
+
+    // A member without the directory leaves the peers alone. An empty directory removes them.
     shop.command(&["cluster", "check"]);
     assert!(succeeds(&shop[2], &["cluster", "apply", "--dry-run"]).contains("already has"));
     fs::remove_dir_all(shop[1].data().join("peers/bank")).unwrap();

@@ -124,12 +124,7 @@ impl Accept {
         ensure!(address.is_some(), "this node does not call {name}, so it does not check its log");
         let is_accepted = accept_peer_log(&node.data, did)
             .with_context(|| format!("can't reset the known log of {name}"))?;
-        let hint = if node.is_member {
-            "; if `cmtpd peer list` shows one, run this on the leader"
-        } else {
-            ""
-        };
-        ensure!(is_accepted, "this node has seen no fork in the log of {name}{hint}");
+        ensure!(is_accepted, "this node has seen no fork in the log of {name}");
         node.wait_until(|status| {
             Ok(!status
                 .peers
