@@ -1,6 +1,7 @@
 //! A body as text. Views, search and erasure all read bodies through [`BodyText`].
 
 mod coding;
+mod embedded;
 mod escapes;
 mod events;
 mod parts;
@@ -17,6 +18,7 @@ use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::body_text::coding::pieces::PieceDecoder;
+pub(crate) use crate::body_text::embedded::any_embedded;
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
 use crate::body_text::events::{Events, Guess};
 pub use crate::body_text::parts::BodyPart;
@@ -157,12 +159,14 @@ impl BodyText {
     /// Returns whether `matches` accepts any reading of the body: its bytes, its text or the strings
     /// that its events may add up to, each with and without JSON escapes and percent-encoding.
     pub fn any_reading(&self, matches: impl FnMut(&[u8]) -> bool) -> bool {
-        self.any_reading_with(Plus::Space, matches)
+        self.any_reading_with(Plus::Space, false, matches)
     }
 
+    /// With `is_search`, it also decodes HTML entities and Base64, which is too slow for every call.
     pub(crate) fn any_reading_with(
         &self,
         plus: Plus,
+        is_search: bool,
         mut matches: impl FnMut(&[u8]) -> bool,
     ) -> bool {
         let converted = self.converted.iter().map(|converted| &converted.text);
@@ -174,7 +178,10 @@ impl BodyText {
             let converted = self.form_charset.map(|it| it.decode_without_bom_handling(bytes).0);
             matches(bytes) || converted.is_some_and(|text| matches(text.as_bytes()))
         };
-        readings.any(|bytes| any_reading(bytes, plus, &mut matches))
+        readings.any(|bytes| {
+            any_reading(bytes, plus, &mut matches)
+                || is_search && any_embedded(bytes, plus, &mut matches)
+        })
     }
 
     /// A body with a gap may end within a character.

@@ -209,6 +209,9 @@ fn erasure_by_text_keeps_and_names_the_calls_that_have_only_a_longer_word() {
     let listener = duplex.listener();
     for (path, headers, body) in [
         ("/ann", "", r#""Ann <ann\u0040example.com>""#),
+        ("/html", "", "&lt;ann&#64;example&period;com&gt;"),
+        ("/base64", "", r#"{"to":"YW5uQGV4YW1wbGUuY29t"}"#),
+        ("/header", "x-to: dG86IGFubkBleGFtcGxlLmNvbQ==\r\n", ""),
         ("/joann", "", "joann@example.com"),
         ("/jo", "x-to: jo+ann@example.com\r\n", ""),
         ("/au", "", "ann%40example.com.au"),

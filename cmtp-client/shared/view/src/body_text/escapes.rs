@@ -63,7 +63,7 @@ fn spaced(bytes: &[u8], plus: Plus) -> Vec<u8> {
     spaced
 }
 
-fn any_unescaped(bytes: &[u8], matches: &mut impl FnMut(&[u8]) -> bool) -> bool {
+pub(super) fn any_unescaped(bytes: &[u8], matches: &mut impl FnMut(&[u8]) -> bool) -> bool {
     if matches(bytes) {
         return true;
     }

@@ -3,7 +3,7 @@
 use cmtp_codec::Link;
 use maud::{Markup, html};
 
-use crate::body_text::{BodyFormat, BodyText};
+use crate::body_text::{BodyFormat, BodyText, Plus};
 use crate::call::Call;
 use crate::conversation::{Conversation, file_coding, folded};
 use crate::page::text;
@@ -60,7 +60,7 @@ fn search(body: &BodyText, side: Option<&str>, place: &dyn Fn() -> String, words
     if left.is_empty() {
         return;
     }
-    body.any_reading(|reading| {
+    body.any_reading_with(Plus::Space, true, |reading| {
         let text = String::from_utf8_lossy(reading);
         let folded = fold(&text);
         left.retain_mut(|word| {

@@ -66,7 +66,7 @@ impl ContentSearch<'_> {
         let pattern = self.pattern;
         let mut hit = Hit::Absent;
         // Each further reading would be made in vain.
-        body.any_reading_with(pattern.plus(), |reading| {
+        body.any_reading_with(pattern.plus(), true, |reading| {
             hit = hit.max(pattern.find(reading));
             pattern.is_final(hit) || pattern.is_spent()
         });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
-use crate::body_text::{Plus, any_reading, unescaped};
+use crate::body_text::{Plus, any_embedded, any_reading, unescaped};
 use crate::conversation::search::budget::SearchBudget;
 use crate::conversation::search::extent::{CONTEXT, Extent, is_binary, separator};
 use crate::conversation::search::terms::Terms;
@@ -99,10 +99,13 @@ impl Pattern {
     /// Searches a text with and without its escapes.
     pub(super) fn find_unescaped(&self, text: &[u8]) -> Hit {
         let mut hit = Hit::Absent;
-        any_reading(text, self.plus(), &mut |bytes| {
+        let mut find = |bytes: &[u8]| {
             hit = hit.max(self.find(bytes));
             self.is_final(hit)
-        });
+        };
+        if !any_reading(text, self.plus(), &mut find) {
+            any_embedded(text, self.plus(), &mut find);
+        }
         hit
     }
 

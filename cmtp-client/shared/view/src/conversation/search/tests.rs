@@ -154,7 +154,7 @@ fn a_body_is_found_or_is_a_gap_unless_its_format_hides_no_text() {
         (FORM, &part("name: a", b"M\xfcller"), FOUND),
         (FORM, &part("Content-Type: text/plain; charset=utf-16le", &utf16), FOUND),
         (FORM, &part("name: a", &utf16), BINARY),
-        (FORM, &part("Content-Transfer-Encoding: BASE64", b"TcO8bGxlcg=="), ENCODED),
+        (FORM, &part("Content-Transfer-Encoding: BASE64", b"b3RoZXI="), ENCODED),
         (FORM, &part("Content-Transfer-Encoding: binary", b"other"), ABSENT),
         (FORM, &part("Content-Type: image/png", PNG), MEDIA),
         ("application/grpc-web+proto", &messages("Müller"), FOUND),
