@@ -141,6 +141,8 @@ fn a_certificate_is_issued_and_renewed_under_load() {
     node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
     until("a new account has a certificate", || (stamp() != before).then_some(()));
     assert_ne!(account(), stolen);
+    until("the old certificate is revoked", || logs(&node, "revoked the replaced certificate", 1));
+    assert!(!node.data().join("certificates/acme-account.former").exists());
 
     pebble.running.clear();
     node.kill();
