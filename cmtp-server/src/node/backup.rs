@@ -114,6 +114,11 @@ pub(crate) fn promises_pause(data: &Path) -> bool {
     fs::read_to_string(data.join(COPIED)).is_ok_and(|note| note.contains("serves no writes"))
 }
 
+/// Whether `data` is a backup of a running node that no restore has prepared.
+pub(crate) fn needs_restore(data: &Path) -> bool {
+    fs::read_to_string(data.join(COPIED)).is_ok_and(|note| note.contains(NEEDS_RESTORE))
+}
+
 /// Records that `data`, whose journal has `entries` entries, may lack later ones.
 pub(crate) fn mark_as_copy(data: &Path, entries: u64) -> io::Result<()> {
     write_whole(&data.join(COPIED), copied_note(entries).as_bytes(), Existing::Replace)
@@ -232,7 +237,9 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     }
     // The rest of a member's cluster may have run on.
     if is_running || data.join(CLUSTER).exists() {
-        mark_as_copy(to, entries).map_err(at(&to.join(COPIED)))?;
+        let file = to.join(COPIED);
+        let note = copied_note(entries) + NEEDS_RESTORE;
+        write_whole(&file, note.as_bytes(), Existing::Replace).map_err(at(&file))?;
     }
     let bytes = chown_tree(to, data)?;
     platform::sync_tree(to).map_err(at(to))?;
@@ -391,6 +398,8 @@ pub enum BackupError {
 
 /// The marker file in a backup of a running node.
 const COPIED: &str = "copied-while-running";
+/// The marker's last line, until a restore rewrites it.
+const NEEDS_RESTORE: &str = "Otherwise, restore it with `cmtpd restore`.\n";
 /// The subdirectory that holds a backup until it is complete.
 const UNFINISHED: &str = "unfinished";
 /// The key files. They are the node's identity, so a backup is useless without them.

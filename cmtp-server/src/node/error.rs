@@ -32,6 +32,15 @@ pub enum NodeError {
         /// The data directory.
         data: std::path::PathBuf,
     },
+    /// The data directory is a backup with access that may have been removed since.
+    #[error(
+        "{} is a backup, whose API keys or members may have been removed since; pass it to `cmtpd restore`, or \
+         start once with --follow-log to keep them all", data.display()
+    )]
+    Backup {
+        /// The data directory.
+        data: std::path::PathBuf,
+    },
     /// The removals that a restore has lost cannot be repeated.
     #[error("{}: can't repeat these removals from before the restore: {source}", path.display())]
     Repeat {

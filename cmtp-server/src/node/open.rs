@@ -110,6 +110,7 @@ impl Node {
         let (index, recovered) = read(config, &found, &keys)?;
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
+        check_backup(config, &grants)?;
         if let Err(error) = NodeKeys::add_checksum(&config.data) {
             tracing::warn!(%error, "can't add a checksum to the node's keys");
         }
@@ -325,6 +326,21 @@ fn publish(
     let stream =
         AuditStream::new(bus, journal.follow(), &node, log, config.audit, counters.audit.clone());
     Ok(Some(AbortOnDropHandle::new(tokio::spawn(stream.run()))))
+}
+
+/// [LOG-30] Fails if the node would start on a backup, and admit callers who may have been removed since.
+fn check_backup(config: &Config, grants: &Grants) -> Result<(), NodeError> {
+    let data = &config.data;
+    if config.follow_log || !backup::needs_restore(data) {
+        return Ok(());
+    }
+    let has_keys = ApiKeyFile::apis_in_node(data)
+        .into_iter()
+        .any(|api| ApiKeyFile::in_node(data, &api).entries().is_ok_and(|it| !it.is_empty()));
+    if has_keys || grants.team.size() > 0 {
+        return Err(NodeError::Backup { data: data.clone() });
+    }
+    Ok(())
 }
 
 /// Opens the journal's transparency log, and passes the journal its first notes.

@@ -50,6 +50,21 @@ fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
 }
 
 #[test]
+fn a_backup_with_members_does_not_start_without_a_restore() {
+    // [LOG-30]
+    let mut node = Node::start("");
+    let ada = Home::new();
+    node.cmtpd(&["member", "add", "ada", &ada.did, "--group", "editors"]).succeeded();
+    let backup = back_up(&node, &ada, "backup");
+    let copy = Node::stopped(&backup);
+    let error = copy.cmtpd(&["serve", "--listen", "127.0.0.1:0"]).exited(1).err();
+    assert!(error.contains("pass it to `cmtpd restore`"), "{error}");
+    stop(&mut node);
+    node.cmtpd(&["restore", path(&backup)]).succeeded();
+    node.restart();
+}
+
+#[test]
 fn access_that_may_have_been_removed_returns_only_by_choice() {
     // [LOG-30]
     // What is lost, the choice, the member's state, and whether the node has the backup's secrets.

@@ -122,7 +122,7 @@ pub(crate) struct Serve {
     ///
     /// The new log cites the latest known checkpoint of the old one, so every auditor can see the
     /// restore. Retried writes are rejected for an hour, because they may have been executed already.
-    /// It is not needed after `cmtpd restore`, or for a backup of a running node.
+    /// It is not needed after `cmtpd restore`. All access in the older data works again.
     #[arg(long)]
     follow_log: bool,
     /// Start a new node even if archive.url has the archive of another.
