@@ -83,8 +83,11 @@ pub enum SelectError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Gap {
-    /// This member can't read a message, which the other members still can.
-    #[error("a damaged message may also match ({0}); run this command on another member")]
+    /// A message can't be read.
+    #[error(
+        "a damaged message may also match ({0}); repair journal/{files} and run this again, or in a cluster run this command on another member",
+        files = .0.files
+    )]
     Damaged(Box<JournalFault>),
     /// This many messages were not fully searched.
     #[error(
@@ -186,6 +189,9 @@ pub enum Failure {
         .0.display()
     )]
     ReplacedData(PathBuf),
+    /// An earlier archive, or another node in this one, may have copies. The text names it.
+    #[error("{0}")]
+    FormerArchive(String),
     /// Another member of the cluster has such data, or may have it.
     #[error("member {0}: {1}")]
     Member(u64, String),

@@ -9,7 +9,6 @@ use futures::future::LocalBoxFuture;
 
 use crate::clock;
 use crate::erasure::error::{RequestError, WaitError};
-use crate::storage::journal::JournalFault;
 
 /// The program that runs an erasure.
 pub trait Program {
@@ -50,8 +49,6 @@ pub enum Notice<'a> {
     ReplacedData(&'a Path),
     /// The warning about an archive that the node no longer uses.
     FormerArchive(&'a str),
-    /// A single node has a message that nobody can read.
-    Damaged(&'a JournalFault),
     /// [JRN-8] The journal has reached this time, which is in the future and outside the filters' period.
     Postdated(u64),
     /// The filters do not cover reads that are in flight.
@@ -83,11 +80,6 @@ impl fmt::Display for Notice<'_> {
                 path.display()
             ),
             Self::FormerArchive(warning) => write!(f, "warning: {warning}"),
-            Self::Damaged(fault) => write!(
-                f,
-                "warning: a damaged message may also match ({fault}); after a repair of journal/{}, run this again",
-                fault.files
-            ),
             Self::Postdated(time) => write!(
                 f,
                 "warning: the clock has been ahead, so calls of this period may be dated {}, and are then not selected",

@@ -78,7 +78,8 @@ impl Erasure<'_> {
         if let Some(time) = is_ahead.then_some(last).or(plan.postdated) {
             self.program.notify(Notice::Postdated(time));
         }
-        let mut gap = self.damage(&mut plan);
+        // [ERA-10] [CLU-48] A repair or another member may still have the message.
+        let mut gap = plan.unreadable.take().map(|fault| Gap::Damaged(Box::new(fault)));
         let is_rekeyed = !plan.credentials.rekeyed.is_empty();
         if self.options.with_mentions || subject.filter().is_some() || is_rekeyed {
             gap = gap.or(unsearched(&plan));
@@ -102,17 +103,6 @@ impl Erasure<'_> {
         let plan = read()?;
         // An erasure during the pass can look like damage once.
         if plan.unreadable.is_some() { read() } else { Ok(plan) }
-    }
-
-    /// [CLU-48] Returns a gap if a member cannot read a message, because the other members still can. On
-    /// a single node that is a warning, or else no erasure could succeed after a loss.
-    fn damage(&self, plan: &mut Plan<'_>) -> Option<Gap> {
-        let fault = plan.unreadable.take()?;
-        if self.is_member {
-            return Some(Gap::Damaged(Box::new(fault)));
-        }
-        self.program.notify(Notice::Damaged(&fault));
-        None
     }
 
     /// Fails if the plan has the calls of several API keys or of several APIs' own users, who may be

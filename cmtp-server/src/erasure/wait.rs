@@ -13,6 +13,7 @@ use crate::erasure::archive::{is_archived, wait_for_archive};
 use crate::erasure::error::{Failure, WaitError};
 use crate::erasure::program::Notice;
 use crate::erasure::subject::Subject;
+use crate::node::archive::ArchiveState;
 use crate::node::replaced::replaced_data;
 
 /// The messages that the node has erased.
@@ -75,6 +76,8 @@ impl<'a> Outcome<'a> {
         // [ERA-13] That data may be damaged, and a new entry would add to a history that has ended.
         let replaced = replaced_data(self.erasure.data)?;
         self.failures.extend(replaced.into_iter().map(Failure::ReplacedData));
+        let former = ArchiveState::of(self.erasure.data).former_archives();
+        self.failures.extend(former.into_iter().map(Failure::FormerArchive));
         if confirmed.is_ok() && cluster::has_started(self.erasure.data) {
             self.check_other_members()?;
         }

@@ -148,7 +148,7 @@ class Objects(Single):
         self.node.stop()
         self.node.configure("")
         self.node.start().call(self.ada)
-        self.assertIn(f"does not reach the earlier archive {self.url}", self.erase_ada().stderr)
+        self.assertIn(f"does not reach the earlier archive {self.url}", self.erase_ada(code=1).stderr)
 
     def test_no_key_goes_to_a_bucket_that_became_versioned(self):
         # [ARC-6]

@@ -409,7 +409,7 @@ class Starts(Restoring):
         self.node.call(self.node.cmtpd("api-key", "add", "ada").stdout.strip())
         self.node.stop()
         self.node.start()
-        self.assertIn(f"erasure does not reach the calls of {self.pin}", self.erase_ada().stderr)
+        self.assertIn(f"erasure does not reach the calls of {self.pin}", self.erase_ada(code=1).stderr)
         self.remove(*self.storage.list(f"records/{self.prefix}/nodes/{self.pin.removeprefix('did:key:')}/"))
         until("the warning ends", lambda: self.pin not in self.erase_ada("--dry-run", code=None).stderr)
 

@@ -428,7 +428,7 @@ async fn a_zeroed_key_does_not_pass_for_an_erased_one() {
     assert_eq!([r#""damaged""#, r#""forgotten""#].map(|it| contents(&search, it)), [1, 2]);
     assert_has(&audit(&["show", &data, &begin]).exited(4).err(), &[&file]);
     let erase = damaged.cmtpd("erase --forget --dry-run --text call-");
-    assert_has(&erase.err(), &["a damaged message may also match", &damage.stem()]);
+    assert_has(&erase.exited(1).err(), &["a damaged message may also match", &damage.stem()]);
 
     // Retention must not remove the ciphertext, which is all that tells the call from an expired one.
     damaged.scene.at(30);
