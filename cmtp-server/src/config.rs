@@ -77,7 +77,7 @@ pub use crate::config::nats_route::NatsRoute;
 pub(crate) use crate::config::paths::DOORS;
 use crate::config::paths::POLICIES;
 pub(crate) use crate::config::paths::{CERTIFICATES, CLUSTER, INDEX, SUMMARIES};
-pub use crate::config::paths::{JOURNAL, LOG, MINED};
+pub use crate::config::paths::{JOURNAL, LOG, MINED, MINED_LOST};
 pub use crate::config::peers::{PEERS, PeersError, read_peers, remove_peer, write_peer};
 pub(crate) use crate::config::prefixes::Prefix;
 pub(crate) use crate::config::request_rate::{Period, RequestRate};

@@ -117,8 +117,8 @@ pub use crate::{
         RestoreError, RestoreOptions, Restored, restore, restore_from_archive, restore_with,
     },
     config::{
-        ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED, PEERS,
-        read_peers, remove_peer, write_peer,
+        ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED,
+        MINED_LOST, PEERS, read_peers, remove_peer, write_peer,
     },
     node::archive::ArchiveState,
     node::backup::{BackedUp, BackupError},

@@ -248,6 +248,9 @@ impl Restore<'_> {
         if let Some((archive, own)) = archive.as_ref().zip(own.as_ref()) {
             extended = archived::extend(staging, copied.size, own, &keys)?;
             archived::check_active(archive, keys.list())?;
+            if extended.tree.size > copied.size {
+                refill::forget_miner_positions(staging).map_err(at(staging))?;
+            }
             if backup.is_none() {
                 if signer.is_some_and(|it| extended.notes.marks(&it)) {
                     keys = refill::discard_secrets(staging, &keys)?;

@@ -12,6 +12,8 @@ pub(crate) const SUMMARIES: &str = cmtp_client::audit::summary::DIRECTORY;
 pub(crate) const POLICIES: &str = "policies";
 /// The directory of the miner's positions, relative to the data directory.
 pub const MINED: &str = "mined";
+/// The file in [`MINED`] that says that a restore has lost the positions.
+pub const MINED_LOST: &str = "lost";
 /// The directory of a cluster member's identity and Raft log.
 pub(crate) const CLUSTER: &str = "cluster";
 /// The directory with the API keys of the HTTPS listener, in one subdirectory for each API.

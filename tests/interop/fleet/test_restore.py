@@ -55,6 +55,25 @@ class Restoring(Single):
 
 
 class FromTheBucket(Restoring):
+    def test_the_miner_needs_its_position_again(self):
+        self.start()
+        node, queue, backup = self.node, self.folder / "queue", self.folder / "backup"
+        queue.write_text("1;0xS:time\n")
+        self.mine(queue)
+        node.cmtpd("backup", backup)
+        queue.write_text("1;0xS:time\n2;0xS:time\n")
+        self.mine(queue)
+        for restore in lambda: node.cmtpd("restore", backup, "--root", self.root), self.restore:
+            self.stop_and_lose_disk()
+            restore()
+            node.start()
+            self.assertIn("pass --from", self.mine(queue, code=1).stderr)
+            self.mine(queue, "--from", "2")
+            self.mine(queue)
+
+    def mine(self, *arguments, **options):
+        return self.run_program("cmtpd", "mine", *arguments, "--data", self.node.data, **options)
+
     def test_the_archive_follows_every_change(self):
         # [ARC-13] [ARC-15]
         secret = self.folder / "upstream.key"

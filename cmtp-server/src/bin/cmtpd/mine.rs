@@ -143,6 +143,14 @@ impl Mine {
         runtime.block_on(async {
             let mut shutdown = Shutdown::listen()?;
             let saved = SavedPosition::open(&data, &source.saved_names())?;
+            let lost = data.join(cmtp_server::MINED).join(cmtp_server::MINED_LOST);
+            ensure!(
+                self.from.is_some() || !saved.is_saved() || saved.last().is_some() || !lost.exists(),
+                "a restore from an archive has lost any position in {}; pass --from with the line after the last \
+                 outcome, or 1 for a new queue. Once all queues are resumed, delete {}",
+                source.name(),
+                lost.display()
+            );
             let access = Arc::new(Access::new(&data, own_scope)?);
             let timeout = Duration::from_secs(self.timeout);
             let lines = Rc::new(Sender {

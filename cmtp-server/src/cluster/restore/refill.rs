@@ -13,7 +13,8 @@ use crate::cluster::restore::access::{write_peers, write_policies};
 use crate::cluster::restore::archived::{LastNotes, unusable};
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::{
-    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, stored_table,
+    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, MINED, MINED_LOST,
+    stored_table,
 };
 use crate::node::archive::ArchivedSecrets;
 use crate::node::backup::files::{copy_dir, create_private_dir};
@@ -68,6 +69,19 @@ pub(super) fn discard_secrets(staging: &Path, keys: &NodeKeys) -> Result<NodeKey
     }
     keys.save_with_new_secret(staging)?;
     Ok(NodeKeys::load(staging)?)
+}
+
+/// Removes the positions of a backup, and marks their loss. From there, the miner would repeat the archived writes.
+pub(super) fn forget_miner_positions(staging: &Path) -> io::Result<()> {
+    let directory = staging.join(MINED);
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
+    }
+    fs::create_dir(&directory)?;
+    fs::write(
+        directory.join(MINED_LOST),
+        "A restore from an archive has lost the miner's positions.\n",
+    )
 }
 
 /// The file's time tells a later restore which keys it lacks because they were removed.
