@@ -314,6 +314,9 @@ impl ApiSettings {
 
 /// Returns the first key of `entry` that applies only to an API route.
 pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
+    // A target route to an HTTP service can add a key, but passes none.
+    let is_http = ["http", "unix:"].iter().any(|it| entry.to.first.starts_with(it));
+    let needs_api = |setting: IdempotencyKey| !is_http || setting == IdempotencyKey::Pass;
     let keys = [
         ("paths", entry.paths.is_some()),
         ("reads", entry.reads.is_some()),
@@ -330,7 +333,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("client-address", entry.client_address.is_some()),
         ("cors", entry.cors.is_some()),
         ("finish-writes", entry.finish_writes.is_some()),
-        ("idempotency-key", entry.idempotency_key.is_some()),
+        ("idempotency-key", entry.idempotency_key.is_some_and(needs_api)),
         ("journal-body-max", entry.journal_body_max.is_some()),
         ("withhold-request", entry.withhold_request.is_some()),
         ("withhold-response", entry.withhold_response.is_some()),

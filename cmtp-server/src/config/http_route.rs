@@ -12,7 +12,7 @@ use cmtp_codec::http::{
 use cmtp_spec::BusAuth;
 use serde::{Deserialize, Serialize};
 
-use super::api::{ApiSettings, first_api_key};
+use super::api::{ApiSettings, IdempotencyKey, first_api_key};
 use super::route::{Destination, RouteEntry, is_passable};
 use super::upstream::{HttpServer, To, UpstreamSettings, read_url};
 
@@ -31,6 +31,8 @@ pub struct HttpRoute {
     pub(crate) api: Option<ApiSettings>,
     /// The path part of the URL, to which a target's elements or an API's paths are appended.
     pub(crate) path: String,
+    /// Whether this is a target route that gives each write the header `idempotency-key`.
+    pub(crate) adds_key: bool,
     /// The methods that the route accepts. Empty for an API route that accepts all.
     pub methods: Vec<String>,
     /// Whether unencrypted HTTP may cross a network.
@@ -107,6 +109,7 @@ impl HttpRoute {
             other_upstreams: entry.to.others.clone(),
             upstreams: UpstreamSettings::from_entry(entry, first.bus_auth())?,
             services,
+            adds_key: api.is_none() && entry.idempotency_key == Some(IdempotencyKey::Rewrite(true)),
             api,
             path,
             methods,
@@ -165,6 +168,9 @@ impl HttpRoute {
         entry.to.others.clone_from(&self.other_upstreams);
         if let Some(api) = &self.api {
             api.fill(entry);
+        }
+        if self.adds_key {
+            entry.idempotency_key = Some(IdempotencyKey::Rewrite(true));
         }
         self.upstreams.fill(entry);
         entry.methods = (!self.methods.is_empty()).then(|| self.methods.clone());

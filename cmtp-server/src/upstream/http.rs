@@ -87,6 +87,8 @@ pub(crate) struct HttpService {
     services: Services,
     /// Headers with the service's own credentials.
     credentials: Vec<(HeaderName, HeaderValue)>,
+    /// Whether each write gets the header `idempotency-key`. Only for a target route.
+    adds_key: bool,
     signer: Option<Signer>,
     responses: ResponseReader,
     bus_auth: BusAuth,
@@ -220,6 +222,7 @@ impl HttpService {
                 .map(|api| SessionKey::new(keys, &api.name, config.fleet.is_some())),
             other_endpoints: config.endpoints_behind(http),
             credentials,
+            adds_key: http.adds_key,
             duplex: DuplexRoute {
                 is_signed: signer.is_some(),
                 takes_uploads: http.takes_uploads(),

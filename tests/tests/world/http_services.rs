@@ -146,7 +146,7 @@ fn service_with_an_api_key_is_called_with_every_method() {
             (&fixture.home.did.as_str().into(), &"0xS:orders:**".into())
         );
         assert!(headers["x-other"].is_null(), "{headers}");
-        assert_eq!(headers["idempotency-key"].is_null(), method == "GET");
+        assert!(headers["idempotency-key"].is_null(), "{headers}");
         // No layer contains the key or the headers that only browsers store.
         let saved = text(&fs::read(&file).unwrap());
         assert!(saved.contains("x-method") && !saved.contains("for-browsers"));
@@ -164,6 +164,18 @@ fn service_with_an_api_key_is_called_with_every_method() {
     assert!(!contents.any(|it| String::from_utf8_lossy(&it).contains("shop-secret-key")));
     let config = fs::read_to_string(fixture.node.data().join("cmtpd.toml"));
     assert!(!config.unwrap_or_default().contains("shop-secret-key"));
+}
+
+#[test]
+fn a_target_route_adds_an_idempotency_key_to_writes_on_request() {
+    // [HTP-6]
+    let service = echo(&["0"]);
+    let to = format!("http://127.0.0.1:{}/", service.port());
+    let fixture = Fixture::start(&routes("orders:**", &to, "idempotency-key = true"));
+    for (target, has_key) in [("0xS:orders:7", false), ("0xSW:orders:7", true)] {
+        let said = fixture.call(target, &[]).succeeded().json();
+        assert_eq!(said["headers"]["idempotency-key"].is_string(), has_key, "{said}");
+    }
 }
 
 /// Holds back the end of `events` and of `unending` until the caller has their start. A body that

@@ -57,7 +57,7 @@ impl HttpService {
             external::remove_identity(headers);
         }
         if caller.is_write
-            && self.api.is_none()
+            && self.adds_key
             && let Ok(key) = HeaderValue::try_from(idempotency_key(call))
         {
             headers.entry(IDEMPOTENCY_KEY).or_insert(key);
