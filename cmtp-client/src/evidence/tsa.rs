@@ -5,14 +5,15 @@ mod queue;
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use cmtp_base::{
     HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, ProxyUse, clock, entropy,
-    retry_after, text, without_password,
+    retry_after, text, tls, without_password,
 };
 use cmtp_codec::Digest;
+use cmtp_codec::http::is_loopback_host;
 use cmtp_pki::{Roots, Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
 use cmtp_view::printable;
@@ -75,6 +76,21 @@ impl Tsa {
         (skew > limits::CLOCK_SKEW_MAX).then(|| {
             let skew = text::format_duration(Duration::from_secs(skew));
             format!("the timestamp authority {self} is {skew} {side} this machine; if its clock is the wrong one, get timestamps from another")
+        })
+    }
+
+    /// Returns a warning if neither the connection nor the system's certificates show where a timestamp is from.
+    pub fn signer_warning(&self, timestamp: &Timestamp) -> Option<String> {
+        static SYSTEM: LazyLock<Roots> = LazyLock::new(|| Roots::from_der(&tls::system_roots()));
+        let is_known = self.url.scheme_str() == Some("https")
+            || self.url.host().is_some_and(is_loopback_host)
+            || SYSTEM.check(timestamp).is_ok();
+        (!is_known).then(|| {
+            format!(
+                "the timestamps from {self} may be forged: they come over plain HTTP, and this machine does not trust \
+                 their signer, {}; use https, or add the authority's root to the system's certificates and restart",
+                printable(&timestamp.authority().name())
+            )
         })
     }
 

@@ -73,10 +73,11 @@ def test_a_node_reaches_every_other_party(world, servers, squid_log):
         external = true
         send = {{ authorization = {{ file = "{servers.write("provider.key", f"Bearer {SECRET}")}" }} }}
     """)
+    roots = servers.authority.root.read_text() + (servers.folder / "tsa/root.pem").read_text()
     variables = {
         "HTTPS_PROXY": "http://{}:{}".format(*SQUID),
         "CMTPD_USE_PROXY": "true",
-        "SSL_CERT_FILE": str(servers.authority.root),
+        "SSL_CERT_FILE": str(servers.write("inside-roots.pem", roots)),
         "AWS_ENDPOINT_URL": f"https://{HOST}:8443",
         "AWS_ACCESS_KEY_ID": Imitation.ACCESS_KEY,
         "AWS_SECRET_ACCESS_KEY": Imitation.SECRET,

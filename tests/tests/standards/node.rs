@@ -5,8 +5,8 @@ use std::fs;
 
 use cmtp_tests::authority::Authority;
 use cmtp_tests::cluster::Cluster;
-use cmtp_tests::witness::until;
-use cmtp_tests::{Home, OutputExt, assert_has, files};
+use cmtp_tests::witness::{Site, until};
+use cmtp_tests::{Home, Node, OutputExt, assert_has, files};
 
 use super::scene::{Shop, change};
 
@@ -83,6 +83,26 @@ fn a_failing_authority_delays_no_call_and_shows_in_health_and_metrics() {
     until("the node asks", || (shop.authority.requests().len() > asked).then_some(()));
     shop.order(&door);
     assert_eq!(shop.page("/healthz"), "ok\n");
+}
+
+#[test]
+fn a_signer_behind_plain_http_must_be_known() {
+    let authority = Authority::start();
+    // This address reaches the same socket, but does not count as loopback.
+    let table = authority.timestamp_table().replace("127.0.0.1", "0.0.0.0");
+    authority.issue("bank");
+    for (file, expected) in [("bank.pem", "may be forged"), ("root.pem", "ok\n")] {
+        let roots = format!("SSL_CERT_FILE={}", authority.file(file));
+        let site = Site::new();
+        fs::create_dir_all(site.data()).unwrap();
+        let wrapper = ["env", "NO_PROXY=*", "no_proxy=*", roots.as_str()];
+        let _node = Node::start_in(&site.data(), &(site.config(&[]) + &table), &wrapper);
+        until("the log is stamped", || {
+            let has_stamp = site.data().join("log/0/stamps").exists();
+            let (_, health) = cmtp_tests::http::get(site.http, "/healthz").ok()?;
+            (has_stamp && cmtp_tests::text(&health).contains(expected)).then_some(())
+        });
+    }
 }
 
 #[test]

@@ -32,8 +32,13 @@ impl Roots {
     pub fn read(file: &[u8]) -> Result<Self, PkiError> {
         let all = objects::<CertificateDer<'_>>(file, LABEL)?;
         // A system's bundle may have a few that do not parse.
-        let usable: Vec<_> = all.iter().filter_map(|it| Certificate::from_der(it).ok()).collect();
-        if usable.is_empty() { Err(PkiError::Missing(LABEL)) } else { Ok(Self(usable)) }
+        let usable = Self::from_der(&all);
+        if usable.0.is_empty() { Err(PkiError::Missing(LABEL)) } else { Ok(usable) }
+    }
+
+    /// Trusts these certificates in DER, except for any that do not parse.
+    pub fn from_der(all: &[impl AsRef<[u8]>]) -> Self {
+        Self(all.iter().filter_map(|it| Certificate::from_der(it.as_ref()).ok()).collect())
     }
 
     /// [TSP-5] Checks that the authority's certificate is trusted, or had a path to a trusted one at
