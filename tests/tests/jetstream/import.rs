@@ -62,7 +62,7 @@ async fn one_of_several_streams_has_to_be_named() {
     let mut events = paid(&node);
     let _eu = import(&["--stream", "SHOP", "--domain", "hub"]);
     expect_events(&mut events, 1..=1).await;
-    let _us = import(&["--stream", "MIRROR"]);
+    let _us = import(&["--stream", "MIRROR", "--from", "1"]);
     expect_events(&mut events, 2..=2).await;
 }
 
@@ -109,6 +109,7 @@ async fn a_removed_consumer_is_never_replaced_silently() {
     running.says("--from is ignored").await;
     running.terminate().await;
     remove_consumer(&shop).await;
+    import(&shop, &node, &[]).exits(1, "once with --from").await;
     let running = import(&shop, &node, &["--from", "2"]);
     running.says("importing from sequence 2, even if an earlier consumer did").await;
     expect_events(&mut events, 2..=3).await;

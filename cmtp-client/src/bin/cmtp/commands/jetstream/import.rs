@@ -15,7 +15,7 @@ use anyhow::anyhow;
 use async_nats::HeaderMap;
 use async_nats::jetstream::{Context, Message};
 use clap::Args;
-use cmtp_client::{Channel, Request};
+use cmtp_client::{Beginning, Channel, Events, EventsError, Request};
 use cmtp_codec::{Digest, Field, Fqmn};
 use cmtp_spec::limits;
 use futures::{StreamExt, TryStreamExt};
@@ -27,7 +27,7 @@ use crate::channels::channel_target;
 use crate::commands::jetstream::import::consumer::{Durable, Pull};
 use crate::commands::jetstream::import::history::RestoreDetector;
 use crate::commands::jetstream::{BridgeArgs, Halt, retry};
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, Stopped, check_write};
 use crate::terminal::printable;
 
@@ -51,7 +51,8 @@ pub(crate) struct Import {
     /// streams match the subject.
     #[arg(long, value_name = "NAME")]
     stream: Option<String>,
-    /// Skip the messages before this stream sequence. It applies only when the consumer is created.
+    /// Skip the messages before this stream sequence. It applies only when the consumer is created,
+    /// and is then needed unless the stream or the channel is empty.
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Number of messages in flight, 1 to 256. More than one is faster, but may reorder events.
@@ -103,7 +104,29 @@ impl Import {
             Some(stream) => self.check_stream(&context, stream).await.map(|()| stream.clone())?,
             None => self.bridge.find_stream(&context).await?,
         };
-        Ok(Durable::new(self, context, stream, name, format!("to {target}")))
+        let durable = Durable::new(self, context, stream, name, format!("to {target}"));
+        if self.from.is_none() && retry("JetStream", async || durable.may_repeat().await).await? {
+            self.check_first_import(channel, durable.stream()).await?;
+        }
+        Ok(durable)
+    }
+
+    /// Fails unless the channel is empty, because a removed consumer leaves no trace in NATS.
+    async fn check_first_import(&self, channel: &Channel, stream: &str) -> Result<(), Stopped> {
+        let target = channel_target(&self.bridge.url, "0xE")?;
+        let mut events = Events::new(channel.clone(), target, Beginning::Now);
+        let cause = match events.subscribe().await {
+            Ok(()) if events.previous() == Some(0) => return Ok(()),
+            Ok(()) => "the channel has events",
+            Err(EventsError::Refused(_)) => "import may not read the channel",
+            Err(error) => return Err(error.into()),
+        };
+        let error = anyhow!(
+            "stream {} has no consumer for this import, and {cause}, so its messages may be published already. \
+             Start import once with --from and the first sequence that the channel lacks, or with --from 1 for all",
+            printable(stream)
+        );
+        Err(Stopped::Failed(Failure::new(Exit::Rejected, error)))
     }
 
     /// Checks that a stream can have messages of the subject. The server would accept a consumer

@@ -91,6 +91,20 @@ impl<'a> Durable<'a> {
         }
     }
 
+    /// Returns whether the consumer is missing, and the stream may still have messages that an
+    /// earlier one has imported.
+    pub(super) async fn may_repeat(&self) -> Result<bool, Halt> {
+        let stream = self.context.get_stream(&self.stream).await.map_err(Halt::nats)?;
+        let stream::Info { state, config, .. } = stream.cached_info();
+        match stream.consumer_info(&self.name).await {
+            Ok(_) => Ok(false),
+            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => {
+                Ok(state.messages > 0 && config.retention != RetentionPolicy::WorkQueue)
+            }
+            Err(error) => Err(Halt::nats(error)),
+        }
+    }
+
     /// Finds or creates the consumer, reports gaps, and renews the metadata when it is due.
     pub(super) async fn prepare(&mut self, history: &RestoreDetector) -> Result<Pull, Halt> {
         let stream = self.read_stream().await?;
