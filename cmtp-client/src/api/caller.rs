@@ -22,6 +22,7 @@ use crate::identity::Identity;
 use crate::identity::keyring::{Keyring, KeyringError, Passphrase};
 use crate::identity::token::{Token, TokenError};
 use crate::message::progress::WriteObserver;
+use crate::message::request::Request;
 use crate::message::response::Answer;
 use crate::message::target::{CallTarget, CallTargetError};
 use crate::session::{Login, Sessions};
@@ -295,7 +296,8 @@ impl Caller {
     /// Calls the target of `url` and returns the verified response.
     ///
     /// An empty `body` sends no body. An API with a path, such as `shop/create`, gets a POST if there
-    /// is a body, and otherwise a GET. Calls to the same node share a connection.
+    /// is a body, and otherwise a GET. State rejects a write without a body; remove a value with
+    /// [`State`](crate::State). Calls to the same node share a connection.
     ///
     /// A target that starts with `@peer/` is forwarded to that peer of the node. Its key is
     /// [pinned on first use](KnownPeers::resolve).
@@ -309,7 +311,9 @@ impl Caller {
     pub async fn call(&self, url: &str, body: impl Into<Bytes>) -> Result<Answer, CallUrlError> {
         let (url, body): (NodeUrl, Bytes) = (url.parse()?, body.into());
         let (peer, target) = PeerRef::split(&url.path)?;
-        let request = CallTarget::parse(target, None, !body.is_empty())?.into_request();
+        let target = CallTarget::parse(target, None, !body.is_empty())?;
+        let guard = target.removal_guard();
+        let request = guard.into_iter().fold(target.into_request(), Request::field);
         let request = if body.is_empty() { request } else { request.body(body) };
         let mut channel = self.channel(&url).await?;
         if let Some(peer) = peer {

@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::{ApiUrl, PathError, is_safe_method};
 use cmtp_codec::{DecodeErrorKind, Field, Fqmn, FqmnError, Name};
-use cmtp_spec::binding;
+use cmtp_spec::{FieldIndex, Opcode, binding};
 use cmtp_view::field_text::{self, BadField};
 
 use crate::message::request::Request;
@@ -23,6 +23,8 @@ pub struct CallTarget {
     /// The method, the query and the path.
     fields: Vec<Field>,
     is_api: bool,
+    /// Whether the call has neither a body nor the method DELETE.
+    is_bare: bool,
 }
 
 impl CallTarget {
@@ -38,15 +40,21 @@ impl CallTarget {
         method: Option<&str>,
         has_body: bool,
     ) -> Result<Self, CallTargetError> {
+        let is_bare = !has_body && method != Some("DELETE");
         let Some(url) = ApiUrl::parse(text)? else {
             let (target, query) = field_text::split_query(text);
             let fields = field_text::method_and_query(method, query)?;
-            return Ok(Self { fqmn: Fqmn::from_sugar(target)?, fields, is_api: false });
+            return Ok(Self { fqmn: Fqmn::from_sugar(target)?, fields, is_api: false, is_bare });
         };
         let method = method.unwrap_or(if has_body { "POST" } else { "GET" });
         let mut fields = field_text::method_and_query(Some(method), url.query())?;
         fields.push(Field::new(binding::HTTP_PATH, url.path().to_owned())?);
-        Ok(Self { fqmn: url.target(!is_safe_method(method)).clone(), fields, is_api: true })
+        Ok(Self {
+            fqmn: url.target(!is_safe_method(method)).clone(),
+            fields,
+            is_api: true,
+            is_bare,
+        })
     }
 
     /// Sets the arguments to `args`, the text of a JSON array.
@@ -80,6 +88,13 @@ impl CallTarget {
             return Field { name, ..field };
         }
         field
+    }
+
+    /// Returns the condition that keeps a write without a body from removing a value of State, unless its method is
+    /// DELETE. Other services ignore the condition.
+    pub fn removal_guard(&self) -> Option<Field> {
+        let may_remove = self.is_bare && !self.is_api && self.fqmn.opcode() == Opcode::SW;
+        may_remove.then(|| Field::number(FieldIndex::IF_STATE_VERSION, 0))
     }
 
     /// Returns the request, without headers or a body.

@@ -50,6 +50,12 @@ impl Node {
         for (name, value) in &fields {
             request = request.field(called.header(field(name, value)?));
         }
+        // The caller's own condition shows that a removal is meant.
+        let is_conditional =
+            fields.iter().any(|(name, _)| name.eq_ignore_ascii_case("if-state-version"));
+        if let Some(guard) = called.removal_guard().filter(|_| !is_conditional) {
+            request = request.field(guard);
+        }
         if let Some(data) = data {
             request = request.body(data);
         }

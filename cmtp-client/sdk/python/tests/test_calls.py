@@ -28,6 +28,16 @@ def test_bodies_arguments_and_http_requests_pass_unchanged(node):
     assert response.fields["content-type"] == "application/json"
 
 
+def test_a_call_without_data_removes_a_value_only_on_request(node):
+    version = node.state.put("0x0b7:color", "blue")
+    with pytest.raises(cmtp.Rejected, match="would remove the value"):
+        node.call("0xSW:0x0b7:color")
+    node.call("0xSW:0x0b7:color", fields={"if-state-version": str(version)})
+    node.state.put("0x0b7:color", "red")
+    node.call("0xSW:0x0b7:color", method="delete")
+    assert list(node.state.list("0x0b7")) == []
+
+
 def test_rejection_has_status_remedy_and_proof(node):
     with pytest.raises(cmtp.Rejected, match="403") as caught:
         node.call("0xS:forbidden")

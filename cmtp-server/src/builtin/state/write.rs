@@ -67,7 +67,12 @@ impl Write {
             && expected != version
             && (expected, is_new) != (0, true)
         {
-            let detail = format!("the version of 0xSW:{} is {version}, not {expected}", self.key);
+            let mut detail =
+                format!("the version of 0xSW:{} is {version}, not {expected}", self.key);
+            // Clients guard a write without a body in this way.
+            if expected == 0 && self.value.is_none() {
+                detail += "; a write without a body would remove the value, so send a body, or use delete";
+            }
             return Err(Refusal::new(Status::VERSION_CONFLICT, detail));
         }
         Ok((Written::new(self.key.clone(), version + 1, self.value.clone(), self.ttl, now), is_new))

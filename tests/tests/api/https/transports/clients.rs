@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use cmtp_client::{Caller, CallerOptions, Home};
-use cmtp_tests::{NatsServer, OutputExt, assert_has};
+use cmtp_tests::{NatsServer, Node, OutputExt, assert_has};
 
 use super::Shop;
 use super::service::Service;
@@ -39,6 +39,23 @@ fn a_write_over_https_has_its_proof_if_printing_fails() {
     call.args(["-d", "tea", "--save", &file]).stdout(File::create("/dev/full").unwrap());
     assert_has(&call.output().unwrap().exited(7).err(), &["No space left", "has run"]);
     home.cmtp(["verify", &file, "--pin", &shop.public.scene.node.did]).succeeded();
+}
+
+#[test]
+fn the_library_removes_no_value_by_a_call_without_a_body() {
+    let node = Node::start("");
+    let home = cmtp_tests::Home::new();
+    let mut options = CallerOptions::default();
+    options.home = Some(Home::new(home.file("")));
+    options.token = Some(node.grant(&home.did, &["--read", "0xS:**", "--write", "0xS:**"]));
+    let caller = Caller::new(options).unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let url = node.url("0xSW:0x001:color");
+        assert!(caller.call(&url, "blue").await.unwrap().is_success());
+        assert_eq!(caller.call(&url, "").await.unwrap().status().0, 412);
+        let read = caller.call(&node.url("0xS:0x001:color"), "").await.unwrap();
+        assert_eq!(read.body().unwrap(), "blue");
+    });
 }
 
 #[test]
