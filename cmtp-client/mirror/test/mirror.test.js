@@ -313,7 +313,7 @@ test("a restored node's second log is followed, with new cores", async (t) => {
   assert((await world.until(() => get(keeper, "/state/0xS:0x001:color"))).includes("in the backup"));
   for (const { log } of [first, second]) {
     fs.writeFileSync(world.path("key-list"), await get(keeper, `/log/${log}/key-list`));
-    assert.match((await world.audit(`${keeper.http}/log/${log}`)).text, /^sound/);
+    assert.match((await world.audit(`${keeper.http}/log/${log}`)).text, log === first.log ? /^sound/ : /^consistent.* 1 restore/);
   }
   assert(!mirror.hasExited, mirror.stderr);
 });
