@@ -85,8 +85,9 @@ pub(super) fn compare(
         let own = own.as_deref().or(sent.url.0.host_str()).unwrap_or_default();
         without_port(host).eq_ignore_ascii_case(without_port(own))
     };
-    let host = host.filter(|it| !is_own(it)).map(|it| printable(&format!("host: {it}")));
-    Comparison { mismatch, added: added.map(printable).chain(host).collect() }
+    let changed = |host: &str| format!("its header host was changed to \"{}\"", printable(host));
+    let mismatch = mismatch.or_else(|| host.as_deref().filter(|it| !is_own(it)).map(changed));
+    Comparison { mismatch, added: added.map(printable).collect() }
 }
 
 fn without_port(host: &str) -> &str {

@@ -92,6 +92,11 @@ pub fn pin_in(document: &Value) -> Result<Pin, String> {
         .map_err(|error| format!("the publicKeyMultibase of {METHOD} is invalid: {error}"))
 }
 
+/// Returns whether the listener got a request for the domain of `did`. A proxy may change the port.
+pub(super) fn is_for_host(document: &Value, did: &WebDid) -> bool {
+    document["id"].as_str().and_then(WebDid::parse).is_some_and(|it| it.host() == did.host())
+}
+
 /// Returns the name of a listener's API, and its limit for a body in bytes.
 pub(super) fn api_in(document: &Value) -> Option<(ApiName, u64)> {
     Some((document["api"]["name"].as_str()?.parse().ok()?, document["api"]["bodyMax"].as_u64()?))

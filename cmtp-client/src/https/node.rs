@@ -117,6 +117,10 @@ impl HttpsNode {
         let found = found.and_then(|it| Some((document::api_in(&it)?, it)));
         let ((api, body_max), found) =
             found.ok_or_else(|| invalid(&format!("{}; {NO_LISTENER}", fetched.status)))?;
+        // [INL-9] The host selects the API.
+        if url.web_did().is_some_and(|did| !document::is_for_host(&found, &did)) {
+            return Err(invalid(CHANGED_HOST));
+        }
         let pin = document::pin_in(&found).map_err(|cause| invalid(&cause))?;
         check_pin(&url, pin, &options)?;
         let home = options.home.as_ref();
@@ -421,6 +425,8 @@ pub(super) async fn read_whole(
 
 pub(super) const USER_AGENT: &str = concat!("cmtp/", env!("CARGO_PKG_VERSION"));
 const NO_LISTENER: &str = "this server does not send proofs over HTTPS; check the address. A shared door sends only links";
+const CHANGED_HOST: &str = "a proxy has changed the header Host, so calls could reach another API; \
+                            ask the operator to let the proxy pass Host unchanged";
 pub(super) const OUTDATED: &str = "the node has gone back to an older key list, as after a restore from a snapshot; \
                                    ask its operator to run `cmtpd keys rotate --now`";
 const API_KEY_PREFIX: &str = "cmtp_";

@@ -21,14 +21,28 @@ fn a_door_replaces_only_its_own_origin() {
 }
 
 #[test]
-fn a_changed_host_gets_a_warning() {
+fn a_changed_host_is_rejected() {
+    // [INL-5] [INL-9]
     let public = Public::new("");
     let proxy = Proxy::to(&public.door.address);
     let url = format!("{}/orders", proxy.origin());
+    proxy.replace_host("localhost");
     assert!(!public.cmtp_call(&url, &[]).succeeded().err().contains("warning"));
     proxy.set(|mut request, forward| {
         set_header(&mut request, "host", "sandbox.test");
         forward(request)
     });
-    assert!(public.cmtp_call(&url, &[]).succeeded().err().contains("host: sandbox.test"));
+    let fails = |cause: &str| {
+        let output = public.cmtp_call(&url, &[]);
+        assert!(!output.status.success() && output.err().contains(cause), "{output:?}");
+    };
+    fails("host was changed to \"sandbox.test\"");
+
+    // A proxy that always changes it gets no call.
+    assert_eq!(proxy.take_calls(), 2);
+    for host in ["sandbox.test", "127.0.0.1:8443"] {
+        proxy.replace_host(host);
+        fails("pass Host unchanged");
+    }
+    assert_eq!(proxy.take_calls(), 0);
 }

@@ -22,6 +22,8 @@ struct State {
     listener: String,
     rule: Rule,
     calls: usize,
+    /// Replaces `Host` in all requests.
+    host: Option<&'static str>,
 }
 
 impl Proxy {
@@ -29,7 +31,8 @@ impl Proxy {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let rule: Rule = Box::new(|request, forward| forward(request));
-        let state = Arc::new(Mutex::new(State { listener: listener.to_owned(), rule, calls: 0 }));
+        let state = State { listener: listener.to_owned(), rule, calls: 0, host: None };
+        let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);
         thread::spawn(move || {
             for stream in socket.incoming() {
@@ -45,6 +48,10 @@ impl Proxy {
 
     pub fn lead_to(&self, listener: &str) {
         listener.clone_into(&mut self.state.lock().unwrap().listener);
+    }
+
+    pub fn replace_host(&self, host: &'static str) {
+        self.state.lock().unwrap().host = Some(host);
     }
 
     /// Applies `rule` to all later requests but those below `/.cmtp/`.
@@ -64,6 +71,9 @@ impl State {
         let mut request = Message::read_head(&mut reader)?;
         request.body = vec![0; request.length().unwrap_or(0)];
         reader.read_exact(&mut request.body)?;
+        if let Some(host) = self.host {
+            set_header(&mut request, "host", host);
+        }
         let forward = |request: Message| Call(framed(request)).try_to(&self.listener).unwrap();
         let response = if request.line.contains(" /.cmtp/") {
             forward(request)
