@@ -92,5 +92,5 @@ class InlineProofs(Fleet):
         self.assertIn("has revoked the node", self.cmtp("verify", file, "--pin", self.pin, "--roster", roster, code=5).stdout)
         # [FLT-6] An audit stores the roster.
         self.audit()
-        rejected = self.cmtp("call", f"http://localhost:{node.port}/v1/orders", "--token", self.ada, code=5)
+        rejected = self.cmtp("call", f"http://localhost:{node.port}/v1/orders", "--token", self.ada, code=4)
         self.assertIn("its fleet has revoked", rejected.stderr)
