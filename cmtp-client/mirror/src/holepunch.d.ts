@@ -23,7 +23,6 @@ declare module "corestore" {
 
   export default class Corestore {
     constructor(directory: string);
-    readonly storage: { path: string; db: { path: string; write(): { flush(): Promise<void>; destroy(): void } } };
     ready(): Promise<void>;
     close(): Promise<void>;
     namespace(name: string): Corestore;

@@ -8,7 +8,6 @@ import path from "node:path";
 
 import Corestore from "corestore";
 
-import { syncWrites } from "./durable.js";
 import { Exit, Fatal, describe, report } from "./failure.js";
 import { keep } from "./keep.js";
 import { HELP, parseOptions } from "./options.js";
@@ -26,8 +25,6 @@ async function main(args) {
   const stopped = new Promise((resolve) => process.once("SIGINT", resolve).once("SIGTERM", resolve));
   const store = await openStore(options.data);
   try {
-    // A keeper signs nothing, and downloads again what it has lost.
-    if (options.command === "serve") await syncWrites(store);
     const running = options.command === "serve" ? serve(store, options, announce) : keep(store, options, announce);
     await Promise.race([running, stopped]);
   } finally {

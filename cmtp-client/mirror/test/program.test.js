@@ -95,43 +95,6 @@ test("a node cannot fill the disk by skipping event numbers", async (t) => {
   assert.equal(events.length, 1);
 });
 
-test("peers get no block that the disk has not synced", async (t) => {
-  const world = await World.create(t);
-  // While the file `stall` exists, the mirror's disk does not finish the sync of a write-ahead log.
-  const disk = `
-    const fs = require("node:fs"), { setTimeout: sleep } = require("node:timers/promises");
-    const open = fs.promises.open;
-    fs.promises.open = async (file, ...more) => {
-      const handle = await open(file, ...more), sync = handle.sync;
-      if (file.endsWith(".log")) handle.sync = async () => {
-        if (fs.existsSync("stall")) console.error("stalled");
-        while (fs.existsSync("stall")) await sleep(10);
-        return sync.call(handle);
-      };
-      return handle;
-    };`;
-  fs.writeFileSync(world.path("disk.cjs"), disk);
-  // This cmtp prints an event once the disk stalls.
-  const script = `#!/bin/sh
-    PATH=\${PATH#*:}
-    [ "$1" = sub ] || exec cmtp "$@"
-    until [ -e stall ]; do sleep 0.05; done
-    echo '{"sequence":1}'
-    exec sleep 600`;
-  fs.mkdirSync(world.path("bin"));
-  fs.writeFileSync(world.path("bin/cmtp"), script, { mode: 0o755 });
-  world.mirrorUser.PATH = `${world.path("bin")}:${process.env.PATH}`;
-  world.mirrorUser.NODE_OPTIONS = `--require ${world.path("disk.cjs")}`;
-  const mirror = await world.serve(["--channel", "notices", "--public-for-ever"]);
-  const events = await (await Peer.open(world, mirror)).channel("notices");
-  fs.writeFileSync(world.path("stall"), "");
-  await world.until(() => mirror.stderr.includes("stalled") || events.length > 0);
-  await events.update({ wait: true });
-  assert.equal(events.length, 0);
-  fs.rmSync(world.path("stall"));
-  await world.until(() => events.length === 1);
-});
-
 test("tiles are named as in C2SP tlog-tiles", () => {
   const names = (known, size) => [...addedTiles(known, size)].map((tile) => tile.name.slice("tile/".length));
   assert.deepEqual(names(5, 5), []);
