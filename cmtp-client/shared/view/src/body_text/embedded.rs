@@ -1,5 +1,9 @@
 //! Decodes HTML entities and text in Base64, wherever they occur in a text.
 
+use std::sync::LazyLock;
+
+use data_encoding::{BASE64_NOPAD, Encoding};
+use html_escape::decode_html_entities_to_vec;
 use memchr::memchr;
 
 use crate::body_text::escapes::{Plus, any_reading, any_unescaped, unescaped};
@@ -23,35 +27,13 @@ pub(crate) fn any_embedded(
 
 /// Returns `None` if there is nothing to decode.
 fn without_entities(bytes: &[u8]) -> Option<Vec<u8>> {
+    memchr(b'&', bytes)?;
     let mut text = Vec::new();
-    let mut rest = bytes;
-    while let Some(at) = memchr(b'&', rest) {
-        text.extend_from_slice(&rest[..at]);
-        let (character, length) = entity(&rest[at..]).unwrap_or(('&', 1));
-        text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-        rest = &rest[at + length..];
+    for chunk in bytes.utf8_chunks() {
+        decode_html_entities_to_vec(chunk.valid(), &mut text);
+        text.extend_from_slice(chunk.invalid());
     }
-    // Each entity is longer than its character.
-    (text.len() + rest.len() < bytes.len()).then(|| {
-        text.extend_from_slice(rest);
-        text
-    })
-}
-
-/// Returns the character and the length of the entity at the start.
-fn entity(bytes: &[u8]) -> Option<(char, usize)> {
-    let end = bytes.iter().take(ENTITY_MAX).position(|it| *it == b';')?;
-    let name = str::from_utf8(bytes.get(1..end)?).ok()?;
-    let code = match name.strip_prefix('#') {
-        Some(number) => match number.strip_prefix(['x', 'X']) {
-            Some(hex) => u32::from_str_radix(hex, 16).ok(),
-            None => number.parse().ok(),
-        },
-        None => NAMES.iter().find_map(|(first, names)| {
-            names.iter().zip(*first..).find(|(known, _)| **known == name).map(|(_, code)| code)
-        }),
-    };
-    Some((char::from_u32(code?)?, end + 1))
+    (text != bytes).then_some(text)
 }
 
 /// Returns each text in Base64 on a line of its own, or `None` if there is none.
@@ -59,7 +41,7 @@ fn base64_texts(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut texts = Vec::new();
     let mut end = 0;
     let mut is_wrapped = false;
-    for run in bytes.split(|it| digit(*it).is_none()) {
+    for run in bytes.split(|it| !it.is_ascii_alphanumeric() && !b"+/-_".contains(it)) {
         let is_first = end == 0;
         end += run.len() + 1;
         if run.is_empty() {
@@ -94,90 +76,36 @@ fn base64_texts(bytes: &[u8]) -> Option<Vec<u8>> {
 ///
 /// A run that `is_cut` may begin and end within a character.
 fn push_text(run: &[u8], is_cut: bool, texts: &mut Vec<u8>) -> bool {
-    let start = texts.len();
-    let mut bits = 0_u16;
-    let mut count = 0_u32;
-    for value in run.iter().filter_map(|it| digit(*it)) {
-        bits = (bits << 6) | u16::from(value);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            let byte = (bits >> count).to_le_bytes()[0];
-            if byte.is_ascii_control() && !byte.is_ascii_whitespace() {
-                texts.truncate(start);
-                return false;
-            }
-            texts.push(byte);
-        }
-    }
-    let decoded = &texts[start..];
+    // One character alone has no whole byte.
+    let whole = &run[..run.len() - usize::from(run.len() % 4 == 1)];
+    let Ok(decoded) = ANY_BASE64.decode(whole) else { return false };
     let rest_of_character = decoded.iter().take(3).take_while(|it| *it & 0xc0 == 0x80).count();
-    let is_text = match str::from_utf8(&decoded[if is_cut { rest_of_character } else { 0 }..]) {
+    let is_utf8 = match str::from_utf8(&decoded[if is_cut { rest_of_character } else { 0 }..]) {
         Ok(_) => true,
         Err(error) => is_cut && error.error_len().is_none(),
     };
-    if !is_text {
-        texts.truncate(start);
+    let is_text =
+        is_utf8 && decoded.iter().all(|it| !it.is_ascii_control() || it.is_ascii_whitespace());
+    if is_text {
+        texts.extend(decoded);
     }
     is_text
 }
 
-/// Returns the value of a character in either alphabet of RFC 4648.
-const fn digit(byte: u8) -> Option<u8> {
-    match byte {
-        b'A'..=b'Z' => Some(byte - b'A'),
-        b'a'..=b'z' => Some(byte - b'a' + 26),
-        b'0'..=b'9' => Some(byte - b'0' + 52),
-        b'+' | b'-' => Some(62),
-        b'/' | b'_' => Some(63),
-        _ => None,
-    }
-}
-
+/// Either alphabet of RFC 4648, cut anywhere.
+static ANY_BASE64: LazyLock<Encoding> = LazyLock::new(|| {
+    let mut specification = BASE64_NOPAD.specification();
+    specification.check_trailing_bits = false;
+    specification.translate.from.push_str("-_");
+    specification.translate.to.push_str("+/");
+    specification.encoding().unwrap_or(BASE64_NOPAD)
+});
 /// Characters, which encode six bytes. Many shorter words are text in Base64 by chance.
 const LENGTH_MIN: usize = 8;
 /// The lengths at which Ruby, PEM and MIME wrap Base64.
 const LINE_LENGTHS: [usize; 3] = [60, 64, 76];
 /// Characters. Few paths have more.
 const LONG: usize = 1024;
-/// The length of `&#x0010FFFF;`.
-const ENTITY_MAX: usize = 12;
-/// The entities of ASCII, of the Latin and Greek letters and of common punctuation, each list with its first code.
-#[rustfmt::skip]
-const NAMES: [(u32, &[&str]); 17] = [
-    (0x21, &["excl", "quot", "num", "dollar", "percnt", "amp", "apos", "lpar", "rpar", "ast", "plus", "comma"]),
-    (0x2e, &["period", "sol"]),
-    (0x3a, &["colon", "semi", "lt", "equals", "gt", "quest", "commat"]),
-    (0x5f, &["lowbar"]),
-    (0xa0, &[
-        "nbsp", "iexcl", "cent", "pound", "curren", "yen", "brvbar", "sect", "uml", "copy", "ordf", "laquo", "not",
-        "shy", "reg", "macr", "deg", "plusmn", "sup2", "sup3", "acute", "micro", "para", "middot", "cedil", "sup1",
-        "ordm", "raquo", "frac14", "frac12", "frac34", "iquest", "Agrave", "Aacute", "Acirc", "Atilde", "Auml",
-        "Aring", "AElig", "Ccedil", "Egrave", "Eacute", "Ecirc", "Euml", "Igrave", "Iacute", "Icirc", "Iuml", "ETH",
-        "Ntilde", "Ograve", "Oacute", "Ocirc", "Otilde", "Ouml", "times", "Oslash", "Ugrave", "Uacute", "Ucirc",
-        "Uuml", "Yacute", "THORN", "szlig", "agrave", "aacute", "acirc", "atilde", "auml", "aring", "aelig", "ccedil",
-        "egrave", "eacute", "ecirc", "euml", "igrave", "iacute", "icirc", "iuml", "eth", "ntilde", "ograve", "oacute",
-        "ocirc", "otilde", "ouml", "divide", "oslash", "ugrave", "uacute", "ucirc", "uuml", "yacute", "thorn", "yuml",
-    ]),
-    (0x152, &["OElig", "oelig"]),
-    (0x160, &["Scaron", "scaron"]),
-    (0x178, &["Yuml"]),
-    (0x391, &[
-        "Alpha", "Beta", "Gamma", "Delta", "Epsilon", "Zeta", "Eta", "Theta", "Iota", "Kappa", "Lambda", "Mu", "Nu",
-        "Xi", "Omicron", "Pi", "Rho",
-    ]),
-    (0x3a3, &["Sigma", "Tau", "Upsilon", "Phi", "Chi", "Psi", "Omega"]),
-    (0x3b1, &[
-        "alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa", "lambda", "mu", "nu",
-        "xi", "omicron", "pi", "rho", "sigmaf", "sigma", "tau", "upsilon", "phi", "chi", "psi", "omega",
-    ]),
-    (0x2013, &["ndash", "mdash"]),
-    (0x2018, &["lsquo", "rsquo", "sbquo"]),
-    (0x201c, &["ldquo", "rdquo", "bdquo"]),
-    (0x2026, &["hellip"]),
-    (0x20ac, &["euro"]),
-    (0x2122, &["trade"]),
-];
 
 #[cfg(test)]
 mod tests {
