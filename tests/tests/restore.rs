@@ -133,7 +133,7 @@ fn the_right_backup_after_a_wrong_one_keeps_the_keys_and_marks_of_both() {
     let right = back_up(&fixture.node, &fixture.home, "right");
     stop(&mut fixture.node);
     fs::remove_dir_all(fixture.node.data()).unwrap();
-    fixture.node.cmtpd(&["restore", path(&wrong), "--keep-access"]).succeeded();
+    fixture.node.cmtpd(&["restore", path(&wrong), "--keep-api-keys"]).succeeded();
     fixture.node.restart();
     renew(&mut fixture);
     let wrong_proof = save(&fixture, "wrong.cmtp");
@@ -316,7 +316,7 @@ fn the_backup_of_a_cluster_becomes_a_single_node() {
     let output = Node::stopped(&data).cmtpd(&[
         "restore",
         path(&backup),
-        "--keep-access",
+        "--keep-api-keys",
         "--root",
         &cluster.root(),
     ]);

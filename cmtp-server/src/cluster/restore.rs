@@ -104,7 +104,7 @@ pub struct RestoreOptions {
     pub keeps_api_keys: bool,
     /// Whether to drop that access. If only the backup is left, and it has API keys or members, a restore needs one of
     /// the two choices.
-    pub drops_access: bool,
+    pub drops_api_keys: bool,
     /// Whether to rehearse the restore. The node may then still run.
     pub is_test: bool,
     /// Is told for how long the restore watches the archive, to see that the node has stopped.
@@ -309,7 +309,7 @@ impl Restore<'_> {
             }
         }
         // [ARC-17] A rehearsal listens only on loopback addresses.
-        let is_bare_test = options.is_test && !has_source && !options.drops_access;
+        let is_bare_test = options.is_test && !has_source && !options.drops_api_keys;
         let keeps_api_keys = options.keeps_api_keys || is_bare_test;
         let Doubtful { removed: removed_api_keys, unconfirmed, regrouped } =
             removed.apply(staging, keeps_api_keys).map_err(at(staging))?;
@@ -347,8 +347,8 @@ impl Restore<'_> {
 
     /// [LOG-30] Fails unless the operator has chosen to keep or to drop the access that may have been removed.
     fn check_choice(self) -> Result<(), RestoreError> {
-        let RestoreOptions { keeps_api_keys, drops_access, is_test, .. } = *self.options;
-        if keeps_api_keys || drops_access || is_test {
+        let RestoreOptions { keeps_api_keys, drops_api_keys, is_test, .. } = *self.options;
+        if keeps_api_keys || drops_api_keys || is_test {
             Ok(())
         } else {
             Err(RestoreError::UnknownRemovals)
@@ -375,7 +375,7 @@ impl Restore<'_> {
         }
         Ok((members > 0).then(|| {
             format!(
-                "the node blocks its {} until `cmtpd member add`. To keep them, repeat the restore with --keep-access before you start the node",
+                "the node blocks its {} until `cmtpd member add`. To keep them, repeat the restore with --keep-api-keys before you start the node",
                 count(members, "member", "members")
             )
         }))
@@ -498,7 +498,7 @@ fn unconfirmed_warning(keys: &[String], are_kept: bool) -> Option<String> {
             "these API keys work again, even if you have removed them or changed their groups: {names}"
         ),
         false => format!(
-            "these API keys may have been removed or changed, so they no longer work: {names}. To keep them, repeat the restore with --keep-access before you start the node"
+            "these API keys may have been removed or changed, so they no longer work: {names}. To keep them, repeat the restore with --keep-api-keys before you start the node"
         ),
     })
 }

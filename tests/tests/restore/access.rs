@@ -42,7 +42,7 @@ fn the_policies_of_an_older_backup_do_not_replace_those_of_a_newer_one() {
     let newer = back_up(&node, &home, "newer");
     stop(&mut node);
     fs::remove_dir_all(node.data()).unwrap();
-    node.cmtpd(&["restore", path(&older), "--keep-access"]).succeeded();
+    node.cmtpd(&["restore", path(&older), "--keep-api-keys"]).succeeded();
     node.restart();
     assert!(permit(&node).exists());
     restore(&mut node, &newer);
@@ -69,9 +69,9 @@ fn access_that_may_have_been_removed_returns_only_by_choice() {
     // [LOG-30]
     // What is lost, the choice, the member's state, and whether the node has the backup's secrets.
     for (lost, choice, state, has_secrets) in [
-        ("", "--drop-access", "removed", false),
-        ("", "--keep-access", "active", true),
-        ("journal", "--drop-access", "removed", true),
+        ("", "--drop-api-keys", "removed", false),
+        ("", "--keep-api-keys", "active", true),
+        ("journal", "--drop-api-keys", "removed", true),
     ] {
         let (mut node, ada, bob) = (Node::start(""), Home::new(), Home::new());
         node.cmtpd(&["member", "add", "ada", &ada.did, "--group", "editors"]).succeeded();

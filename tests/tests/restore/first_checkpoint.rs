@@ -33,6 +33,6 @@ fn a_backup_has_no_checkpoint_that_is_later_than_its_journal() {
     running.wait_with_output().unwrap().succeeded();
 
     Node::stopped(&fixture.home.file("restored"))
-        .cmtpd(&["restore", path(&backup), "--keep-access"])
+        .cmtpd(&["restore", path(&backup), "--keep-api-keys"])
         .succeeded();
 }

@@ -60,7 +60,7 @@ fn each_threat_gets_the_verdict_that_the_manual_promises() {
     fs::remove_dir_all(shop.node.data()).unwrap();
     let clock = Clock::new();
     clock.set("-1d");
-    for arguments in [&["restore", &backup, "--keep-access"][..], &["keys", "rotate", "--now"]] {
+    for arguments in [&["restore", &backup, "--keep-api-keys"][..], &["keys", "rotate", "--now"]] {
         let mut command = Command::new("env");
         command.args(clock.variables()).arg(binary("cmtpd")).args(arguments).arg("--data");
         command.arg(shop.node.data()).output().unwrap().succeeded();

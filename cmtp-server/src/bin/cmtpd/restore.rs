@@ -53,13 +53,13 @@ pub(crate) struct Restore {
     /// Keep the backup's API keys, members and secrets even if they may have been removed since.
     ///
     /// Without it, they work only if the old content or the archive confirms them. If there is neither,
-    /// a backup with API keys or members needs this option or --drop-access. Known removals and changes of
+    /// a backup with API keys or members needs this option or --drop-api-keys. Known removals and changes of
     /// groups stay in force.
-    #[arg(long, alias = "keep-api-keys")]
-    keep_access: bool,
+    #[arg(long)]
+    keep_api_keys: bool,
     /// Drop the API keys, block the members and replace the secrets that nothing confirms.
-    #[arg(long, conflicts_with = "keep_access")]
-    drop_access: bool,
+    #[arg(long, conflicts_with = "keep_api_keys")]
+    drop_api_keys: bool,
     /// Rehearse the restore in an empty directory, while the node may run.
     ///
     /// The result never writes to an archive, and uses no witness, peer or audit stream.
@@ -89,8 +89,8 @@ impl Restore {
 
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let mut options = RestoreOptions::default();
-        options.keeps_api_keys = self.keep_access;
-        options.drops_access = self.drop_access;
+        options.keeps_api_keys = self.keep_api_keys;
+        options.drops_api_keys = self.drop_api_keys;
         options.is_test = self.test;
         options.on_wait = Some(announce_wait);
         match self.backup.to_str().filter(|it| it.starts_with(BucketUrl::SCHEME)) {

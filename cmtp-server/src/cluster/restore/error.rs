@@ -41,7 +41,7 @@ pub enum RestoreError {
     /// The operator must choose to keep or to drop the backup's access.
     #[error(
         "no intact data or archive shows which API keys, members and node keys you have removed since the backup; \
-         pass --drop-access to end them all, or pass --keep-access and repeat each removal"
+         pass --drop-api-keys to end them all, or pass --keep-api-keys and repeat each removal"
     )]
     UnknownRemovals,
     /// A rehearsal would replace a real node.

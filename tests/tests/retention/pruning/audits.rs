@@ -179,7 +179,7 @@ async fn a_forged_base_or_a_missing_commit_is_rejected() {
         assert!(scene.clock.start(scene.node.data(), &Scene::config(AGES)).is_none(), "{name}");
         assert_eq!(kept_files(), before, "{name}");
         let target = scene.home.file("restored");
-        let restore = ["restore", scene.node.data().to_str().unwrap(), "--keep-access"];
+        let restore = ["restore", scene.node.data().to_str().unwrap(), "--keep-api-keys"];
         let restored = cmtp_tests::Node::stopped(&target).cmtpd(&restore);
         assert!(
             !restored.status.success() || restored.out().contains("keys is damaged"),

@@ -24,10 +24,10 @@ fn a_restore_admits_no_key_whose_removal_it_cannot_rule_out() {
             let restored = restore(&public, &[]);
             assert_eq!(restored["knows_removals"], false, "{restored}");
             assert_eq!(restored["dropped_api_keys"], json!(["shop/ada", "shop/leaked"]));
-            assert!(restored["warnings"].to_string().contains("--keep-access"), "{restored}");
+            assert!(restored["warnings"].to_string().contains("--keep-api-keys"), "{restored}");
         }
         assert_eq!(statuses(&mut public, &leaked), [401, 401]);
-        let restored = restore(&public, &["--keep-access"]);
+        let restored = restore(&public, &["--keep-api-keys"]);
         assert!(restored["warnings"].to_string().contains("shop/ada, shop/leaked"), "{restored}");
         assert_eq!(statuses(&mut public, &leaked), [200, 200]);
     }
@@ -36,7 +36,7 @@ fn a_restore_admits_no_key_whose_removal_it_cannot_rule_out() {
 #[test]
 fn an_intact_file_decides_even_without_its_journal_and_against_the_flag() {
     // [LOG-30]
-    for flags in [&[][..], &["--keep-access"]] {
+    for flags in [&[][..], &["--keep-api-keys"]] {
         let (mut public, leaked) = with_a_key_removed_since_the_backup();
         fs::remove_dir_all(public.scene.node.data().join("journal")).unwrap();
         assert_eq!(restore(&public, flags)["removed_api_keys"], json!(["shop/leaked"]));
@@ -51,10 +51,10 @@ fn a_restore_onto_an_empty_disk_needs_a_choice_about_the_keys() {
     fs::remove_dir_all(public.scene.node.data()).unwrap();
     let backup = public.scene.home.file("backup").display().to_string();
     let error = public.scene.node.cmtpd(&["restore", &backup]).exited(1).err();
-    assert!(error.contains("--drop-access"), "{error}");
-    restore(&public, &["--drop-access"]);
+    assert!(error.contains("--drop-api-keys"), "{error}");
+    restore(&public, &["--drop-api-keys"]);
     assert_eq!(statuses(&mut public, &leaked), [401, 401]);
-    let restored = restore(&public, &["--keep-access"]);
+    let restored = restore(&public, &["--keep-api-keys"]);
     assert!(restored["warnings"].to_string().contains("shop/ada, shop/leaked"), "{restored}");
     public.scene.node.cmtpd(&["api-key", "remove", "leaked", "--for", "shop"]).succeeded();
     assert_eq!(statuses(&mut public, &leaked), [200, 401]);
