@@ -68,8 +68,8 @@ class FromTheBucket(Restoring):
             restore()
             node.start()
             self.assertIn("pass --from", self.mine(queue, code=1).stderr)
-            self.mine(queue, "--from", "2")
-            self.mine(queue)
+            # With a position, only the hour after a restore holds the miner back.
+            self.assertIn("rejects such writes", self.mine(queue, "--from", "2", code=1).stderr)
 
     def mine(self, *arguments, **options):
         return self.run_program("cmtpd", "mine", *arguments, "--data", self.node.data, **options)
