@@ -219,7 +219,7 @@ impl HttpService {
                 .api
                 .as_ref()
                 .filter(|api| api.mcp.is_some())
-                .map(|api| SessionKey::new(keys, &api.name, config.fleet.is_some())),
+                .map(|api| SessionKey::new(keys, &api.name)),
             other_endpoints: config.endpoints_behind(http),
             credentials,
             adds_key: http.adds_key,

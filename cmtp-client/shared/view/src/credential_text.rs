@@ -12,7 +12,7 @@ pub fn credential_texts(value: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
         Some(pair) => {
             let at = memchr::memchr(b':', &pair).unwrap_or(pair.len());
             let password = pair.get(at + 1..).unwrap_or_default();
-            // A key may stand in place of the name, with a password such as `x`.
+            // A key may replace the name, with a password such as `x`.
             Some(Cow::Owned(if password.len() > 1 { password } else { &pair[..at] }.to_vec()))
         }
         // As in `Token token="…"`.

@@ -12,13 +12,10 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::upstream::fields::bad;
-use crate::upstream::http::mcp::{Tasks, turn};
+use crate::upstream::http::mcp::Tasks;
 
 /// The key that binds the sessions and tasks of one route to their owners.
-pub(in crate::upstream::http) struct SessionKey {
-    key: hmac::Key,
-    is_in_fleet: bool,
-}
+pub(in crate::upstream::http) struct SessionKey(hmac::Key);
 
 /// One caller's access to the sessions of a route.
 pub(in crate::upstream::http) struct Owner(hmac::Key);
@@ -32,29 +29,20 @@ pub(super) struct Session {
 
 impl SessionKey {
     /// The key is the same on all members of a cluster or a fleet, and after a restart.
-    pub(in crate::upstream::http) fn new(
-        keys: &NodeKeys,
-        api: &ApiName,
-        is_in_fleet: bool,
-    ) -> Self {
+    pub(in crate::upstream::http) fn new(keys: &NodeKeys, api: &ApiName) -> Self {
         let secret = keys.fleet_link_secret().unwrap_or_else(|| keys.link_secret());
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        Self { key: derive(&key, format!("mcp sessions of {api}").as_bytes()), is_in_fleet }
+        Self(derive(&key, format!("mcp sessions of {api}").as_bytes()))
     }
 
     /// `caller` is a user's ID, or the key of a caller without a user.
     pub(in crate::upstream::http) fn owner(&self, caller: &[u8]) -> Owner {
-        if self.is_in_fleet {
-            return Owner(derive(&self.key, caller));
-        }
-        // [MCP-23] The session ends once the node no longer knows which of its requests are unanswered.
-        let generation = turn::generation().to_be_bytes();
-        Owner(derive(&self.key, &[&b"\0session"[..], &generation, caller].concat()))
+        Owner(derive(&self.0, caller))
     }
 
     /// Returns the same caller's access to tasks. No user's ID has a zero byte.
     pub(in crate::upstream::http) fn tasks(&self, caller: &[u8]) -> Tasks {
-        let key = derive(&self.key, b"\0tasks");
+        let key = derive(&self.0, b"\0tasks");
         Tasks { route: derive(&key, b""), caller: derive(&key, &[b"of ", caller].concat()) }
     }
 }
@@ -116,5 +104,4 @@ fn derive(key: &hmac::Key, purpose: &[u8]) -> hmac::Key {
 pub(super) const SESSION: &str = "mcp-session-id";
 const TAG_BYTES: usize = 16;
 const SUFFIX_LENGTH: usize = 1 + 2 * TAG_BYTES;
-const NOT_YOURS: &str =
-    "you have no MCP session with this ID, or the node has restarted; start a new session";
+const NOT_YOURS: &str = "you have no MCP session with this ID; start a new one";

@@ -1,13 +1,11 @@
 //! The requests of an MCP session that have the same `id` take turns.
 //!
 //! Servers route a response by its `id` alone. A caller could otherwise get one tool's result into the
-//! proof of another tool's call. The table of turns is in memory, so a session is valid only for one
-//! [`generation`] of it. The nodes of a fleet share their sessions, and also reserve each turn in the archive.
+//! proof of another tool's call. The nodes of a fleet share their sessions, so they also reserve each turn in
+//! the archive.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
@@ -168,11 +166,6 @@ impl Drop for Turn {
     }
 }
 
-/// [MCP-23] Returns a number that changes whenever the node forgets an unanswered request.
-pub(super) fn generation() -> u64 {
-    GENERATION.load(Ordering::Relaxed)
-}
-
 /// Ends the turn with this key, and wakes the requests that wait for it.
 fn end(key: Digest, is_answered: bool) {
     let mut holders = HOLDERS.lock();
@@ -198,21 +191,15 @@ fn make_room(holders: &mut HashMap<Digest, Holder>) {
     if holders.len() < holders.capacity() {
         return;
     }
+    let is_full = holders.len() >= HOLDERS_MAX;
     let now = Instant::now();
-    holders.retain(|_, it| !matches!(it, Holder::Abandoned(until) if *until <= now));
-    if holders.len() >= HOLDERS_MAX {
-        GENERATION.fetch_add(1, Ordering::Relaxed);
-        holders.retain(|_, it| matches!(it, Holder::Running(_)));
-    }
+    holders.retain(|_, it| !matches!(it, Holder::Abandoned(until) if is_full || *until <= now));
     // The next pass must not follow at once.
     holders.reserve(holders.len());
 }
 
 /// It is shared by all routes, so that it outlasts a reload.
 static HOLDERS: LazyLock<Mutex<HashMap<Digest, Holder>>> = LazyLock::new(Mutex::default);
-/// It starts at random, so that it differs after a restart and between the members of a cluster.
-static GENERATION: LazyLock<AtomicU64> =
-    LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(())));
 /// At 48 bytes each, the table stays below 30 MB.
 const HOLDERS_MAX: usize = 200_000;
 const ACCEPTED: Status = Status(202);

@@ -23,7 +23,7 @@ impl Way<'_> {
 #[test]
 fn only_its_owner_can_use_a_session() {
     // [MCP-11]
-    let tools = Tools::new();
+    let mut tools = Tools::new();
     let ping = |session: &str| post(&message("ping")).header(SESSION, session);
     tools.each_way(|way| {
         assert_eq!(way.send(ping(&way.open_session())).status(), 200);
@@ -40,24 +40,10 @@ fn only_its_owner_can_use_a_session() {
     ada.stopped(post(&message("ping")).header("mcp_session_id", "s1"), 400);
     ada.stopped(Call::new("GET /.well-known/a").header(SESSION, &hers), 400);
     ada.stopped(Call::new("GET /.well-known/a").header("last-event-id", "1"), 400);
-}
 
-#[test]
-fn a_session_outlasts_a_reload_but_not_the_nodes_memory_of_its_requests() {
-    // [MCP-23]
-    let mut tools = Tools::new();
-    let search = |session: &str| post(&tool_call("search", "tea")).header(SESSION, session);
-    let session = tools.listener().open_session();
-    tools.public.reload(|config| config.replace("[https]", "timeout-ms = 99000\n[https]"));
-    let call = tools.listener().signed_in(search(&session)).header(HOLD, "1");
-    let _unanswered = call.send(&tools.public.door.address).unwrap();
-    let _running = tools.public.scene.upstream.held();
-    tools.public.scene.upstream.take_one();
     tools.public.scene.node.kill();
     tools.public.scene.node.restart();
-    let way = tools.listener();
-    way.stopped(search(&session), 404);
-    assert_eq!(way.send(search(&way.open_session())).status(), 200);
+    assert_eq!(tools.listener().send(ping(&own)).status(), 200);
 }
 
 #[test]
@@ -90,7 +76,7 @@ fn a_session_stays_with_its_upstream() {
     // [MCP-19]
     let second = Upstream::start();
     let urls = format!("[\"UPSTREAM\", \"{}\"]", second.url());
-    let tools = Tools::with_config(&config("").replace("\"UPSTREAM\"", &urls));
+    let mut tools = Tools::with_config(&config("").replace("\"UPSTREAM\"", &urls));
     let arrivals =
         |tools: &Tools| [&tools.public.scene.upstream, &second].map(|it| it.take().len());
     // All sessions are on one upstream once in 2^23 runs.
@@ -103,7 +89,8 @@ fn a_session_stays_with_its_upstream() {
         (sent.response().unwrap().head.header(SESSION).to_owned(), counts)
     });
     assert!(sessions.iter().any(|(_, counts)| *counts != sessions[0].1));
-    tools.public.reload(|config| config.replace("[https]", "timeout-ms = 99000\n[https]"));
+    tools.public.scene.node.kill();
+    tools.public.scene.node.restart();
     for (session, counts) in &sessions {
         for call in [post(&tool_call("search", "")), Call::new("GET /mcp")] {
             assert_eq!(tools.listener().send(call.header(SESSION, session)).status(), 200);
