@@ -336,7 +336,7 @@ fn check_backup(config: &Config, grants: &Grants) -> Result<(), NodeError> {
     }
     let has_keys = ApiKeyFile::apis_in_node(data)
         .into_iter()
-        .any(|api| ApiKeyFile::in_node(data, &api).entries().is_ok_and(|it| !it.is_empty()));
+        .any(|api| ApiKeyFile::in_node(data, &api).list().is_ok_and(|it| !it.is_empty()));
     if has_keys || grants.team.size() > 0 {
         return Err(NodeError::Backup { data: data.clone() });
     }
@@ -382,7 +382,7 @@ async fn open_log(
     );
     for api in ApiKeyFile::apis_in_node(&config.data) {
         // The listener reports a lost or damaged file.
-        let Ok(keys) = ApiKeyFile::in_node(&config.data, &api).entries() else { continue };
+        let Ok(keys) = ApiKeyFile::in_node(&config.data, &api).list() else { continue };
         let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
         tracing::warn!(
             api = api.as_str(),
