@@ -73,7 +73,7 @@ async fn compare(name: &str, calls_min: usize, parties: Parties<'_>) {
         // The proof of a stream is complete only after the client has left.
         let proof = door.proof(&call.id);
         until(&format!("{} has a proof", call.line()), async || proof.exists()).await;
-        call.check_proof(&fs::read(proof).unwrap(), &node_key);
+        call.check_proof(&fs::read(proof).unwrap(), &node_key, credential.is_some());
     }
     let credentials = calls.iter().flat_map(Call::credentials_only_in_headers).count();
     assert!(credentials > 0, "no call has a credential");
@@ -112,7 +112,7 @@ impl Call {
         format!("{} {}", self.method, self.target)
     }
 
-    fn check_proof(&self, proof: &[u8], node: &PublicKey) {
+    fn check_proof(&self, proof: &[u8], node: &PublicKey, is_shared: bool) {
         let line = self.line();
         let replay = Unverified::from_stored(proof.to_vec()).unwrap().verify(Some(node));
         let replay = replay.unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -127,7 +127,11 @@ impl Call {
         assert_eq!(origin.literal(binding::HTTP_METHOD), Some(&*self.method), "{line}");
         assert_eq!(origin.literal(binding::HTTP_PATH), Some(path), "{line}");
         assert_eq!(origin.literal(binding::HTTP_QUERY), query, "{line}");
-        assert!(body_of(origin) == self.request_body, "{line}: the request body differs");
+        if is_shared && contains(&self.request_body, "&password=") {
+            assert!(matches!(origin.body, Body::Withheld(_)), "{line}: the proof has a password");
+        } else {
+            assert!(body_of(origin) == self.request_body, "{line}: the request body differs");
+        }
 
         let layers = || replay.message.links.iter().filter_map(Link::layer);
         let response = || layers().filter(|it| [Step::SERVE, Step::SEGMENT].contains(&it.step));

@@ -67,7 +67,8 @@ impl Public {
             &listen,
             ACCESS_LOG.map(str::to_owned).into(),
         );
-        let (key, door) = (add_key(&node, &["ada"]), ApiDoor::in_node(&node, port, home.file("")));
+        let (key, door) =
+            (add_key(&node, &["ada", "--same-user"]), ApiDoor::in_node(&node, port, home.file("")));
         Self { scene: Scene { node, upstream, home }, door, key }
     }
 

@@ -179,8 +179,9 @@ fn an_mcp_route_for_any_host_never_shares_the_issuers_audience() {
             "sub": "ada", "realm_access": { "roles": ["staff"] },
         });
         let token = cmtp_tests::issuer::sign(1, &claims);
-        let status = |host| public.send(&with(&token, "GET /mcp").header("host", host)).status();
-        assert_eq!(["tools.test", "pay.test"].map(status), expected, "{of_mcp}{of_other}");
+        let status = |(host, line)| public.send(&with(&token, line).header("host", host)).status();
+        let calls = [("tools.test", "GET /mcp"), ("pay.test", "GET /pay")];
+        assert_eq!(calls.map(status), expected, "{of_mcp}{of_other}");
         assert_eq!(public.send(&with(&public.key, "GET /mcp")).status(), 200);
     }
 }
