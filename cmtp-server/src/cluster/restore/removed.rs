@@ -27,6 +27,8 @@ use crate::node::repeat::Removals;
 pub(super) struct Removed {
     pub(super) entries: Removals,
     keys: Vec<KeysAt>,
+    /// The API and name of each key in the files of the backup and of the replaced data.
+    users: BTreeSet<(String, String)>,
     /// The groups according to the backup, the replaced data and the node's last secrets.
     groups: NewestGroups,
     /// The groups according to all objects of the archive. Whoever can write to it may have chosen them.
@@ -70,8 +72,10 @@ impl Removed {
         let mut restored = KeysAt::in_node(staging);
         restored.retain(|it| it.hashes().next().is_some());
         let mut removed = Self { groups: restored.iter().collect(), ..Self::default() };
+        removed.add_users(staging);
         let mut newest = None;
         for directory in directories {
+            removed.add_users(directory);
             let last = removed.read_journal(directory, node, since);
             newest = newest.max(last);
             let gap =
@@ -161,35 +165,35 @@ impl Removed {
             let file = ApiKeyFile::in_node(staging, &api);
             // A damaged file admits nobody.
             let Ok(keys) = file.entries() else { continue };
-            let removed_names = self.removed_names(api.as_str(), &keys);
             let mut dropped = BTreeSet::new();
             let mut known_until = None;
             let mut has_later_groups = false;
             let faults = ApiKeyFault::find(&keys);
-            for (index, key) in keys.into_iter().enumerate().filter(|(_, it)| !it.is_removed_name())
-            {
+            for (index, key) in keys.iter().enumerate().filter(|(_, it)| !it.is_removed_name()) {
                 let name = format!("{api}/{}", key.name);
-                if self.keys.iter().any(|it| it.lacks(api.as_str(), &key)) {
+                if self.keys.iter().any(|it| it.lacks(api.as_str(), key)) {
                     doubtful.removed.push(name);
-                    dropped.insert(key.sha256);
+                    dropped.insert(key.sha256.clone());
                     continue;
                 }
-                if !self.is_confirmed(api.as_str(), &key) {
+                if !self.is_confirmed(api.as_str(), key) {
                     // An invalid entry admits nobody, even if it is kept.
                     let is_listed = !keeps_unconfirmed || !faults.contains_key(&index);
                     doubtful.unconfirmed.extend(is_listed.then(|| name.clone()));
                     if !keeps_unconfirmed {
                         // The next restore must not take the key's absence for a removal.
                         known_until = Some(UNIX_EPOCH + Duration::from_secs(1));
-                        dropped.insert(key.sha256);
+                        dropped.insert(key.sha256.clone());
                         continue;
                     }
                 }
-                if let Some(later) = self.later_groups(api.as_str(), &key) {
+                if let Some(later) = self.later_groups(api.as_str(), key) {
                     has_later_groups = true;
                     doubtful.regrouped.extend((later.names != key.groups).then_some(name));
                 }
             }
+            let kept = keys.iter().filter(|key| !dropped.contains(&key.sha256));
+            let removed_names = self.removed_names(api.as_str(), kept);
             if dropped.is_empty() && !has_later_groups && removed_names.is_empty() {
                 continue;
             }
@@ -212,15 +216,25 @@ impl Removed {
         Ok(doubtful)
     }
 
-    /// [DOR-49] Returns the records of the removed names that `keys` lack, unless such a user's key is still valid.
-    fn removed_names(&self, api: &str, keys: &[ApiKey]) -> Vec<ApiKey> {
+    /// [DOR-49] Returns a record for each known name that has neither a key nor a record in `kept`.
+    fn removed_names<'a>(&self, api: &str, kept: impl Iterator<Item = &'a ApiKey>) -> Vec<ApiKey> {
         let later = self.keys.iter().filter(|it| it.is_of(api)).flat_map(KeysAt::hashes);
-        let mut hashes = BTreeSet::from_iter(later);
-        for key in keys.iter().filter(|key| !self.keys.iter().any(|it| it.lacks(api, key))) {
+        let mut hashes = BTreeSet::from_iter(later.cloned());
+        let users = self.users.iter().filter(|(own, _)| own == api);
+        hashes.extend(users.map(|(_, name)| ApiKey::removed_hash(name)));
+        for key in kept {
             hashes.remove(&key.sha256);
             hashes.remove(&ApiKey::removed_hash(&key.name));
         }
-        hashes.into_iter().filter_map(|it| ApiKey::removed_name(it)).collect()
+        hashes.iter().filter_map(|it| ApiKey::removed_name(it)).collect()
+    }
+
+    fn add_users(&mut self, data: &Path) {
+        for api in ApiKeyFile::apis_in_node(data) {
+            let keys = ApiKeyFile::in_node(data, &api).entries().unwrap_or_default();
+            let keys = keys.into_iter().filter(|it| !it.is_removed_name());
+            self.users.extend(keys.map(|key| (api.to_string(), key.name)));
+        }
     }
 
     /// Returns whether `key` is known to have worked until the end, with the groups that it will get.

@@ -167,6 +167,8 @@ fn a_restore_revives_no_removed_key_and_no_erased_call() {
     public.scene.node.cmtpd(&["api-key", "remove", "cy"]).succeeded();
     public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
     public.scene.node.cmtpd(&["api-key", "remove", "bob"]).succeeded();
+    add_key(&public.scene.node, &["bob", "--same-user"]);
+    add_key(&public.scene.node, &["eve"]);
     public.scene.node.cmtpd(&ERASE_ADA).succeeded();
     // The second time, only the data that the first has replaced knows.
     for _ in 0..2 {
@@ -177,7 +179,7 @@ fn a_restore_revives_no_removed_key_and_no_erased_call() {
         public.scene.node.restart();
         assert_eq!(public.send(&with(&bob, "GET /a")).status(), 401);
         // [DOR-49]
-        for name in ["bob", "cy"] {
+        for name in ["bob", "cy", "eve"] {
             public.scene.node.cmtpd(&["api-key", "add", name]).exited(1);
         }
         assert!(!said.contains("/-"), "{said}");

@@ -53,6 +53,9 @@ fn a_restore_onto_an_empty_disk_needs_a_choice_about_the_keys() {
     let error = public.scene.node.cmtpd(&["restore", &backup]).exited(1).err();
     assert!(error.contains("--drop-api-keys"), "{error}");
     restore(&public, &["--drop-api-keys"]);
+    // [DOR-49]
+    let reused = public.scene.node.cmtpd(&["api-key", "add", "leaked", "--for", "shop"]);
+    assert!(reused.exited(1).err().contains("--same-user"));
     assert_eq!(statuses(&mut public, &leaked), [401, 401]);
     let restored = restore(&public, &["--keep-api-keys"]);
     assert!(restored["warnings"].to_string().contains("shop/ada, shop/leaked"), "{restored}");
