@@ -13,6 +13,16 @@ use futures::future::join_all;
 use serde_json::Value;
 
 #[test]
+fn a_delete_with_a_body_stores_nothing() {
+    // [STT-14]
+    let fixture = Fixture::start("");
+    fixture.succeeds("put", "0x001:color", &["blue"]);
+    let deleted = fixture.run("call", "0xSW:0x001:color", &["-X", "DELETE", "--data", "{}"]);
+    assert!(deleted.exited(1).err().contains("a DELETE with a body"));
+    assert_eq!(fixture.run("get", "0x001:color", &[]).succeeded().out().trim(), "blue");
+}
+
+#[test]
 fn values_have_versions_conditions_and_expiry() {
     // [STT-2] [STT-4]
     let mut fixture = Fixture::start("");

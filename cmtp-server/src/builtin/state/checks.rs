@@ -6,14 +6,18 @@ use cmtp_spec::{Status, binding};
 use crate::refusal::Refusal;
 use crate::service::fields::values;
 
-/// [STT-14] A node MUST reject a write with `content-range`, with the method `PATCH`, or with a
-/// `content-encoding` other than `identity`.
+/// [STT-14] A node MUST reject a write with `content-range`, with the method `PATCH`, with the method
+/// `DELETE` and a body, or with a `content-encoding` other than `identity`.
 pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     if !target.is_write() {
         return Ok(());
     }
     if values(origin, "content-range").next().is_some() {
         let detail = "State stores whole values; send all of the value, without content-range";
+        return Err(Refusal::bad_request(detail));
+    }
+    if values(origin, binding::HTTP_METHOD).any(|it| it == b"DELETE") && origin.data().is_some() {
+        let detail = "a DELETE with a body would store that body; send it without one";
         return Err(Refusal::bad_request(detail));
     }
     if values(origin, binding::HTTP_METHOD).any(|it| it == b"PATCH") {
