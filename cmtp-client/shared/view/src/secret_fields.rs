@@ -105,7 +105,8 @@ impl Scanner {
     fn find(&mut self, bytes: &[u8], echoes: &[Vec<u8>], may_be_cut: bool) -> Vec<Range<usize>> {
         let start = self.tail.len();
         let mut found = Vec::new();
-        let mut note = |place: Range<usize>| {
+        let mut note = |mut place: Range<usize>| {
+            place.start += jwt_claims_end(&bytes[place.clone()]);
             if place.end > start.max(place.start) {
                 found.push(place.start.saturating_sub(start)..place.end - start);
             }
@@ -115,7 +116,7 @@ impl Scanner {
         let is_grant = LazyCell::new(|| GRANT.iter().all(|it| memmem::find(bytes, it).is_some()));
         let has_state = LazyCell::new(|| {
             let mut places = memmem::find_iter(bytes, b"state=");
-            places.any(|at| bytes[..at].last().is_none_or(|it| b"&?#".contains(it)))
+            places.any(|at| starts_parameter(&bytes[..at]))
         });
         let mut read = 0;
         if let Some(mut value) = self.open {
@@ -157,7 +158,6 @@ impl Scanner {
                 note(value.content(bytes, from..read));
             }
         }
-        // A JWT's header stays, because an earlier piece may have had it.
         let mut read = 0;
         while let Some(at) = CLAIMS_SEARCH.find(&bytes[read..]) {
             let from = read + at + 1;
@@ -249,6 +249,30 @@ fn spellings(stem: [u8; 3]) -> impl Iterator<Item = [u8; 3]> {
     })
 }
 
+/// Returns the length of the header and the claims that a secret begins with, if a JWT's signature follows.
+///
+/// They admit nobody without the signature, and an erasure must find the person whom they name.
+fn jwt_claims_end(secret: &[u8]) -> usize {
+    let mut rest = secret;
+    for _ in 0..2 {
+        let end = rest.iter().position(|it| !it.is_ascii_alphanumeric() && !b"-_".contains(it));
+        match end.map(|end| &rest[end..]) {
+            Some([b'.', after @ ..]) if rest.starts_with(b"eyJ") && !after.is_empty() => {
+                rest = after
+            }
+            _ => break,
+        }
+    }
+    secret.len() - rest.len()
+}
+
+/// Returns whether a parameter of a query may follow `before`. HTML and Go's JSON escape the `&`.
+fn starts_parameter(before: &[u8]) -> bool {
+    before.last().is_none_or(|it| b"&?#".contains(it))
+        || before.ends_with(b"&amp;")
+        || before.ends_with(b"\\u0026")
+}
+
 fn is_flag(value: &[u8]) -> bool {
     // The value of a quoted string ends with the escape of its quote.
     let value = value.strip_suffix(b"\\").unwrap_or(value);
@@ -274,7 +298,7 @@ fn in_form(bytes: &[u8], equals: usize, value: Value) -> Option<Named<'_>> {
     let key = &bytes[..equals];
     let inner = key.strip_suffix(b"%5D").or_else(|| key.strip_suffix(b"]"));
     let is_start = |before: &[u8]| {
-        before.last().is_none_or(|it| b"&?#[".contains(it)) || before.ends_with(b"%5B")
+        starts_parameter(before) || before.ends_with(b"[") || before.ends_with(b"%5B")
     };
     let name = name_at_end(inner.unwrap_or(key), is_start)?;
     Some(Named { name, value, rest: &bytes[equals + 1..] })
@@ -307,7 +331,7 @@ fn name_at_end(key: &[u8], is_start: impl Fn(&[u8]) -> bool) -> Option<Name> {
     names.find_map(|&(name, rule)| {
         let before = strip_name(key, name)?;
         let has_prefix = !is_start(before);
-        let is_in_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_-.".contains(it);
+        let is_in_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_-.$%".contains(it);
         let prefix = || before.iter().rev().take(NAME_MAX).take_while(is_in_name).count();
         let counts =
             !has_prefix || rule == Rule::Ending && is_start(&before[..before.len() - prefix()]);
@@ -433,6 +457,9 @@ mod tests {
             (r#"{"a":"{\"pwd\":\"b, c\",\"n\":1}"}"#, r#"{"a":"{\"pwd\":\"****\",\"n\":1}"}"#),
             ("password1=a&new_password2=b&pass=c", "password1=*&new_password2=*&pass=*"),
             (r#"{"adminPassword":"admin","n":1}"#, r#"{"adminPassword":"*****","n":1}"#),
+            ("ctl00%24txtPassword=a&b$pwd=c", "ctl00%24txtPassword=*&b$pwd=*"),
+            (r#"<a href="/a?b=1&amp;pwd=c">"#, r#"<a href="/a?b=1&amp;pwd=*">"#),
+            (r#"{"url":"/a?b=1\u0026pwd=c"}"#, r#"{"url":"/a?b=1\u0026pwd=*"}"#),
             ("j_password=a&user.oldpwd=b", "j_password=*&user.oldpwd=*"),
             (r#"{"token":"9944b09199c62bcf9418"}"#, r#"{"token":"********************"}"#),
             (&long, &long.replace('a', "*")),
@@ -466,16 +493,22 @@ mod tests {
     }
 
     #[test]
-    fn a_jwt_is_masked_under_any_name_and_at_every_cut() {
+    fn the_signature_of_a_jwt_is_masked_under_any_name_and_at_every_cut() {
         // [WHD-6]
-        let secret = format!("eyJzdWIiOiJhZGEifQ.{LONG}");
-        for text in [r#"{"access":"JWT","n":1}"#, "<a href=\"/in/JWT\">", "Bearer JWT\n", "JWT"] {
-            let text = text.replace("JWT", &format!("eyJhbGciOiJIUzI1NiJ9.{secret}"));
-            let stars = "*".repeat(secret.len());
-            assert_eq!(with_mask(&[text.as_bytes()]), text.replace(&secret, &stars));
+        for text in [
+            r#"{"access":"JWT","n":1}"#,
+            "id_token=JWT",
+            "<a href=\"/in/JWT\">",
+            "Bearer JWT\n",
+            "JWT",
+        ] {
+            let text =
+                text.replace("JWT", &format!("eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhZGEifQ.{LONG}"));
+            let stars = "*".repeat(LONG.len());
+            assert_eq!(with_mask(&[text.as_bytes()]), text.replace(LONG, &stars));
             for cut in 0..text.len() {
                 let (start, end) = text.as_bytes().split_at(cut);
-                assert!(with_mask(&[start, end]).contains(&stars[RANDOM_MIN..]), "{text} {cut}");
+                assert!(with_mask(&[start, end]).contains(&stars), "{text} {cut}");
             }
         }
     }

@@ -125,6 +125,7 @@ fn the_logins_of_common_frameworks_leave_no_secret() {
         ("password1=hunter2&password2=hunter2", "{}"),
         ("j_username=ada&j_password=hunter2", "no user with hunter2"),
         (r#"{"role_id": "a", "secret_id": "hunter2-0123456789"}"#, "{}"),
+        ("ctl00%24txtPassword=hunter2", r#"<a href="/a?b=1&amp;access_token=hunter2">"#),
         ("user=ada", r#"{"token": "hunter2-0123456789"}"#),
         ("user=ada", r#"{"access": "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhZGEifQ.hunter2"}"#),
         ("user=ada", r#"{"text": "{\"password\": \"a, hunter2\"}"}"#),
@@ -140,6 +141,8 @@ fn the_logins_of_common_frameworks_leave_no_secret() {
     let late = [gzip(vec![b' '; 1 << 20]).repeat(16), gzip(ORDER)].concat();
     public.link(&public.call("POST /late").header("content-encoding", "gzip").body(late));
     assert_eq!(masked_calls(home, node), logins.len() + 2);
+    // An erasure must find the person whom a JWT names.
+    assert_eq!(search(home, node, r#""sub":"ada""#).len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
