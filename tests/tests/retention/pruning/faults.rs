@@ -101,7 +101,10 @@ async fn pruning_works_on_a_full_disk() {
     let mut scene = Scene::in_folder(volume.path(), AGES);
     scene.says("put ~0x001:color red");
     scene.add_entries(1_000);
+    scene.says("call ~0xS:echo -d last-echo");
     let end = scene.expire_at(4).await;
+    // The ballast would take a reserve that the sweep releases.
+    scene.loses("last-echo").await;
     let ballast = volume.fill();
     scene.at(8);
     scene.is_pruned_until(end).await;
