@@ -83,6 +83,7 @@ async fn an_audit_names_the_period_that_it_could_not_check() {
 
     // Without the hashes, neither a receipt nor an old checkpoint can be compared.
     scene.at(24 * 4);
+    scene.says("put ~0x001:color white");
     until("the hashes are gone", async || !scene.node.data().join("log/0/tile/0/000").exists())
         .await;
     let audit = verify(&scene, "~", &format!("--since 2h --json {receipt}"));
