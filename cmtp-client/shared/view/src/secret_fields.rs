@@ -1,14 +1,16 @@
-//! [WHD-6] Finds passwords and tokens under their usual names, in JSON, a form or a query, and JWTs anywhere.
+//! [WHD-6] Finds passwords and tokens under their usual names, and JWTs anywhere.
+
+mod names;
+mod notation;
 
 use std::cell::LazyCell;
 use std::ops::Range;
-use std::sync::LazyLock;
 
-use aho_corasick::packed::Searcher;
 use bytes::Bytes;
-use memchr::memmem::{self, Finder};
+use memchr::memmem;
 
-use crate::body_text::HEADERS_END;
+use crate::secret_fields::names::{Hint, Rule, next_hint};
+use crate::secret_fields::notation::{Member, Notation, Value, starts_parameter};
 
 /// A search through the pieces of one body, in time that is linear in their size.
 #[derive(Clone, Debug, Default)]
@@ -21,50 +23,6 @@ pub(crate) struct Scanner {
     is_form: Option<bool>,
     /// Whether the text is a query or a header.
     is_field: bool,
-}
-
-/// The syntax of a value.
-#[derive(Clone, Copy, Debug)]
-enum Value {
-    /// The content of a JSON string.
-    Quoted { is_escaped: bool },
-    /// The content of a JSON string within another. `backslashes` counts those that were just read.
-    Nested { backslashes: usize },
-    /// A field of `multipart/form-data`.
-    Line,
-    /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
-    Parameter,
-    /// Any other. It ends at a character that could separate it from the next field.
-    Word,
-}
-
-/// A name that may have a secret, the syntax of its value, and the bytes from that value on.
-struct Named<'a> {
-    name: Name,
-    value: Value,
-    rest: &'a [u8],
-}
-
-/// A name that ends with one of [`NAMES`].
-#[derive(Clone, Copy)]
-struct Name {
-    rule: Rule,
-    has_prefix: bool,
-}
-
-/// The condition on which a name has a secret.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rule {
-    /// Always. As the end of a longer name, such as `admin_password`, unless its value is a flag.
-    Ending,
-    /// If its value is long and has no spaces.
-    Random,
-    /// In OAuth's redirect and in its request for a token (RFC 6749 section 4.1).
-    Code,
-    /// In a query, where some APIs take their key, if its value is long.
-    Key,
-    /// In a form or a query.
-    Form,
 }
 
 impl Scanner {
@@ -107,10 +65,31 @@ impl Scanner {
         let mut found = Vec::new();
         let mut note = |mut place: Range<usize>| {
             place.start += jwt_claims_end(&bytes[place.clone()]);
-            if place.end > start.max(place.start) {
-                found.push(place.start.saturating_sub(start)..place.end - start);
+            let place = place.start.saturating_sub(start)..place.end.saturating_sub(start);
+            // The tail may have the name of the open value.
+            if !place.is_empty() && found.last() != Some(&place) {
+                found.push(place);
             }
         };
+        if let Some(value) = self.open.take() {
+            note(self.place(bytes, value, start));
+        }
+        self.find_named(bytes, may_be_cut, &mut note);
+        for echo in echoes.iter().filter(|it| it.len() <= bytes.len()) {
+            // Preparing the search for a long echo costs more than reading a small body.
+            let Some(mut from) = memmem::find(bytes, &echo[..echo.len().min(ECHO_START)]) else {
+                continue;
+            };
+            while let Some(at) = memmem::find(&bytes[from..], echo) {
+                from += at + echo.len();
+                note(from - echo.len()..from);
+            }
+        }
+        found
+    }
+
+    /// Notes the places of the values of names, and of JWTs.
+    fn find_named(&mut self, bytes: &[u8], may_be_cut: bool, note: &mut impl FnMut(Range<usize>)) {
         self.is_form = self.is_form.or_else(|| starts_form(bytes));
         let parameter = if self.is_form == Some(true) { Value::Parameter } else { Value::Word };
         let is_grant = LazyCell::new(|| GRANT.iter().all(|it| memmem::find(bytes, it).is_some()));
@@ -119,98 +98,73 @@ impl Scanner {
             places.any(|at| starts_parameter(&bytes[..at]))
         });
         let mut read = 0;
-        if let Some(mut value) = self.open {
-            read = start + value.length(&bytes[start..]);
-            self.open = (read == bytes.len()).then_some(value);
-            note(value.content(bytes, start..read));
-        }
-        while let Some(at) = next_separator(bytes, read) {
-            read = at + 1;
-            let named = match bytes[at] {
-                b':' => in_json(bytes, at),
-                _ => in_form(bytes, at, parameter).or_else(|| in_part(bytes, at)),
+        while let Some(hint) = next_hint(bytes, &mut read) {
+            let name = match hint {
+                Hint::Name(name) => name,
+                Hint::Claims(start) => {
+                    if first_bytes(bytes, Value::Word, start).len() == RANDOM_MIN {
+                        let place = self.place(bytes, Value::Word, start);
+                        read = place.end;
+                        note(place);
+                    }
+                    continue;
+                }
             };
-            let Some(Named { name, mut value, rest }) = named else { continue };
-            let begun = value.start(rest);
-            let is_undecided = may_be_cut && begun.len() == rest.len();
-            let is_long = begun.len() == RANDOM_MIN;
-            let is_random = is_long && begun.iter().all(u8::is_ascii_graphic);
-            let is_secret = match name.rule {
-                Rule::Ending => !name.has_prefix || is_undecided || !is_flag(begun),
-                Rule::Random => is_undecided || is_random,
-                // An address or an order has a code and a state too.
-                Rule::Code => *is_grant || bytes[at] == b'=' && is_long && *has_state,
-                Rule::Key => self.is_field && bytes[at] == b'=' && is_long,
-                Rule::Form => bytes[at] == b'=',
-            };
-            if !is_secret {
-                continue;
-            }
-            let from = bytes.len() - rest.len();
-            read = from + value.length(rest);
-            let is_open = read == bytes.len();
-            // A cursor for pagination is often JSON in base64, like a JWT, but has no dots.
-            let is_cursor = name.rule == Rule::Random
-                && begun.starts_with(b"eyJ")
-                && !bytes[from..read].contains(&b'.');
-            if !is_cursor || is_open && may_be_cut {
-                self.open = is_open.then_some(value);
-                note(value.content(bytes, from..read));
+            let mut next = Member::read(bytes, name, parameter);
+            while let Some(member) = next {
+                let begun = first_bytes(bytes, member.value, member.start);
+                let is_undecided = may_be_cut && member.start + begun.len() == bytes.len();
+                let is_long = begun.len() == RANDOM_MIN;
+                let is_form = member.notation == Notation::Form;
+                let is_secret = match name.rule {
+                    // Django, Rails and Laravel list their complaints about a field under its name.
+                    _ if member.notation == Notation::List && begun.contains(&b' ') => false,
+                    Rule::Ending => !member.has_prefix || is_undecided || !is_flag(begun),
+                    Rule::Random => is_undecided || is_random(bytes, &member, may_be_cut),
+                    // An address or an order has a code and a state too, and HTML has an element.
+                    Rule::Code if member.notation == Notation::Other => false,
+                    Rule::Code => *is_grant || is_form && is_long && *has_state,
+                    Rule::Key => self.is_field && is_form && is_long,
+                    Rule::Form => is_form,
+                };
+                if !is_secret {
+                    break;
+                }
+                let place = self.place(bytes, member.value, member.start);
+                read = place.end;
+                note(place);
+                next = member.next(bytes, read);
             }
         }
-        let mut read = 0;
-        while let Some(at) = CLAIMS_SEARCH.find(&bytes[read..]) {
-            let from = read + at + 1;
-            read = from + Value::Word.length(&bytes[from..]);
-            if read - from >= RANDOM_MIN {
-                self.open = self.open.or((read == bytes.len()).then_some(Value::Word));
-                note(from..read);
-            }
+    }
+
+    /// Returns the place of the value that continues at `from`, and remembers whether the next piece has more of it.
+    fn place(&mut self, bytes: &[u8], value: Value, from: usize) -> Range<usize> {
+        if let Some(end) = value.end(bytes, from) {
+            return from..end;
         }
-        for echo in echoes.iter().filter(|it| it.len() <= bytes.len()) {
-            let mut from = 0;
-            while let Some(at) = memmem::find(&bytes[from..], echo) {
-                from += at + echo.len();
-                note(from - echo.len()..from);
-            }
-        }
-        found
+        self.open = self.open.or(Some(value));
+        // A backslash may escape the closing quote.
+        from..bytes.len() - usize::from(value == Value::Nested && bytes[from..].ends_with(b"\\"))
     }
 }
 
-impl Value {
-    /// Returns the first bytes of the value that `bytes` begin with, at most [`RANDOM_MIN`].
-    fn start(mut self, bytes: &[u8]) -> &[u8] {
-        &bytes[..self.length(&bytes[..bytes.len().min(RANDOM_MIN)])]
-    }
+/// Returns the first bytes of the value at `start`, at most [`RANDOM_MIN`].
+fn first_bytes(bytes: &[u8], value: Value, start: usize) -> &[u8] {
+    let bytes = &bytes[..bytes.len().min(start + RANDOM_MIN)];
+    &bytes[start..value.end(bytes, start).unwrap_or(bytes.len())]
+}
 
-    /// Returns the `place` of a value without the backslash that may escape its closing quote.
-    fn content(self, bytes: &[u8], place: Range<usize>) -> Range<usize> {
-        let has_escape =
-            matches!(self, Self::Nested { .. }) && bytes[place.clone()].ends_with(b"\\");
-        place.start..place.end - usize::from(has_escape)
+/// Returns whether a value may be an opaque token.
+fn is_random(bytes: &[u8], member: &Member, may_be_cut: bool) -> bool {
+    let begun = first_bytes(bytes, member.value, member.start);
+    if begun.len() < RANDOM_MIN || !begun.iter().all(u8::is_ascii_graphic) {
+        return false;
     }
-
-    /// Returns how many of `bytes` belong to the value.
-    fn length(&mut self, bytes: &[u8]) -> usize {
-        let end = bytes.iter().position(|byte| match self {
-            Self::Quoted { is_escaped } => {
-                let is_end = *byte == b'"' && !*is_escaped || *byte == b'\n';
-                *is_escaped = *byte == b'\\' && !*is_escaped;
-                is_end
-            }
-            Self::Nested { backslashes } => {
-                // A quote within the value is escaped twice, as `\\\"`.
-                let is_end = *byte == b'"' && *backslashes % 4 != 3 || *byte == b'\n';
-                *backslashes = if *byte == b'\\' { *backslashes + 1 } else { 0 };
-                is_end
-            }
-            Self::Line => matches!(byte, b'\r' | b'\n'),
-            Self::Parameter => matches!(byte, b'&' | b'\r' | b'\n'),
-            Self::Word => !byte.is_ascii_alphanumeric() && !IN_WORD.contains(byte),
-        });
-        end.unwrap_or(bytes.len())
-    }
+    // A cursor for pagination is often JSON in base64, like a JWT, but has no dots.
+    let rest = &bytes[member.start..];
+    let end = rest.iter().position(|it| !it.is_ascii_alphanumeric() && !b"-_+/".contains(it));
+    !begun.starts_with(b"eyJ") || end.map_or(may_be_cut, |end| rest[end] == b'.')
 }
 
 /// Returns whether a text begins like a form, unless it is too short to tell. Its content type would not tell,
@@ -225,28 +179,6 @@ fn starts_form(bytes: &[u8]) -> Option<bool> {
 
 fn tail_start(bytes: &[u8], echoes: &[Vec<u8>]) -> usize {
     bytes.len().saturating_sub(echoes.iter().map(Vec::len).fold(TAIL_MIN, usize::max))
-}
-
-/// Returns the place of the next `:` or `=` that may belong to one of the names.
-///
-/// Every body passes here, so a vectorized search skips the members whose names have no stem.
-fn next_separator(bytes: &[u8], mut from: usize) -> Option<usize> {
-    if bytes.len() - from >= VECTORIZED_MIN
-        && let Some(stems) = &*STEM_SEARCH
-    {
-        from += stems.find(&bytes[from..])?.start();
-    }
-    Some(from + memchr::memchr2(b':', b'=', &bytes[from..])?)
-}
-
-/// Returns `stem` in each mix of upper and lower case.
-fn spellings(stem: [u8; 3]) -> impl Iterator<Item = [u8; 3]> {
-    (0..8_u8).map(move |upper| {
-        std::array::from_fn(|at| match (upper >> at) & 1 {
-            0 => stem[at],
-            _ => stem[at].to_ascii_uppercase(),
-        })
-    })
 }
 
 /// Returns the length of the header and the claims that a secret begins with, if a JWT's signature follows.
@@ -266,151 +198,26 @@ fn jwt_claims_end(secret: &[u8]) -> usize {
     secret.len() - rest.len()
 }
 
-/// Returns whether a parameter of a query may follow `before`. HTML and Go's JSON escape the `&`.
-fn starts_parameter(before: &[u8]) -> bool {
-    before.last().is_none_or(|it| b"&?#".contains(it))
-        || before.ends_with(b"&amp;")
-        || before.ends_with(b"\\u0026")
-}
-
 fn is_flag(value: &[u8]) -> bool {
     // The value of a quoted string ends with the escape of its quote.
     let value = value.strip_suffix(b"\\").unwrap_or(value);
     FLAGS.iter().any(|it| value.eq_ignore_ascii_case(it.as_bytes()))
 }
 
-/// Reads `"name": "`, also within a JSON string, or `"name":` before a number.
-fn in_json(bytes: &[u8], colon: usize) -> Option<Named<'_>> {
-    let key = bytes[..colon].trim_ascii_end().strip_suffix(b"\"")?;
-    let nested = key.strip_suffix(b"\\");
-    let name = name_at_end(nested.unwrap_or(key), |before| before.ends_with(b"\""))?;
-    let rest = bytes[colon + 1..].trim_ascii_start();
-    let (value, rest) = match nested {
-        _ if rest.first().is_some_and(u8::is_ascii_digit) => (Value::Word, rest),
-        Some(_) => (Value::Nested { backslashes: 0 }, rest.strip_prefix(b"\\\"")?),
-        None => (Value::Quoted { is_escaped: false }, rest.strip_prefix(b"\"")?),
-    };
-    Some(Named { name, value, rest })
-}
-
-/// Reads `name=` or `user[name]=`.
-fn in_form(bytes: &[u8], equals: usize, value: Value) -> Option<Named<'_>> {
-    let key = &bytes[..equals];
-    let inner = key.strip_suffix(b"%5D").or_else(|| key.strip_suffix(b"]"));
-    let is_start = |before: &[u8]| {
-        starts_parameter(before) || before.ends_with(b"[") || before.ends_with(b"%5B")
-    };
-    let name = name_at_end(inner.unwrap_or(key), is_start)?;
-    Some(Named { name, value, rest: &bytes[equals + 1..] })
-}
-
-/// Reads the head of a field of `multipart/form-data` that has no further header.
-fn in_part(bytes: &[u8], equals: usize) -> Option<Named<'_>> {
-    let key =
-        bytes[equals + 1..].strip_prefix(b"\"").filter(|_| bytes[..equals].ends_with(b"; name"))?;
-    let (key, rest) = key.split_at(key.iter().take(NAME_MAX).position(|it| *it == b'"')?);
-    let is_start = |before: &[u8]| before.last().is_none_or(|it| *it == b'[');
-    let name = name_at_end(key.strip_suffix(b"]").unwrap_or(key), is_start)?;
-    Some(Named { name, value: Value::Line, rest: rest[1..].strip_prefix(HEADERS_END)? })
-}
-
-/// Returns the name that `key` ends with, in any case, with any separator and with a digit after it, if `is_start`
-/// accepts the bytes before it.
-#[inline]
-fn name_at_end(key: &[u8], is_start: impl Fn(&[u8]) -> bool) -> Option<Name> {
-    let key = match key {
-        [start @ .., b'0'..=b'9'] => start,
-        _ => key,
-    };
-    // Most keys must cost no more than this.
-    let end = key.last_chunk::<2>()?.map(|it| it | 0x20);
-    if !ENDINGS.contains(&&end) {
-        return None;
-    }
-    let mut names = NAMES.iter().filter(|(name, _)| name.as_bytes().last_chunk() == Some(&end));
-    names.find_map(|&(name, rule)| {
-        let before = strip_name(key, name)?;
-        let has_prefix = !is_start(before);
-        let is_in_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_-.$%".contains(it);
-        let prefix = || before.iter().rev().take(NAME_MAX).take_while(is_in_name).count();
-        let counts =
-            !has_prefix || rule == Rule::Ending && is_start(&before[..before.len() - prefix()]);
-        counts.then_some(Name { rule, has_prefix })
-    })
-}
-
-fn strip_name<'a>(mut key: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    for letter in name.bytes().rev() {
-        let (last, before) = key.split_last()?;
-        match letter {
-            b'_' if !b"_-".contains(last) => {}
-            b'_' => key = before,
-            _ if last.to_ascii_lowercase() == letter => key = before,
-            _ => return None,
-        }
-    }
-    Some(key)
-}
-
-const NAMES: [(&str, Rule); 28] = [
-    ("access_token", Rule::Ending),
-    ("api_key", Rule::Ending),
-    ("api_secret", Rule::Ending),
-    ("api_token", Rule::Ending),
-    ("auth_token", Rule::Ending),
-    ("client_assertion", Rule::Ending),
-    ("client_secret", Rule::Ending),
-    ("client_token", Rule::Ending),
-    ("code", Rule::Code),
-    ("code_verifier", Rule::Ending),
-    ("device_code", Rule::Ending),
-    ("id_token", Rule::Ending),
-    ("key", Rule::Key),
-    ("pass", Rule::Form),
-    ("passphrase", Rule::Ending),
-    ("passwd", Rule::Ending),
-    ("password", Rule::Ending),
-    ("password_confirm", Rule::Ending),
-    ("password_confirmation", Rule::Ending),
-    ("private_key", Rule::Ending),
-    ("pwd", Rule::Ending),
-    ("refresh_token", Rule::Ending),
-    ("secret", Rule::Random),
-    ("secret_access_key", Rule::Ending),
-    ("secret_id", Rule::Random),
-    ("secret_key", Rule::Ending),
-    ("session_token", Rule::Ending),
-    ("token", Rule::Random),
-];
-/// Each name ends with one of these.
-const ENDINGS: [&[u8; 2]; 12] =
-    [b"de", b"en", b"er", b"et", b"ey", b"id", b"on", b"rd", b"rm", b"se", b"ss", b"wd"];
-/// Each name has one of these. The vectorized search takes at most 64 spellings, and each stem has 8.
-const STEMS: [[u8; 3]; 6] = [*b"ass", *b"cod", *b"ecr", *b"key", *b"pwd", *b"tok"];
-/// In `multipart/form-data`, the name follows its `=`.
-const PART_STEM: [u8; 3] = *b"e=\"";
-/// `None` on a processor without the needed vector instructions.
-static STEM_SEARCH: LazyLock<Option<Searcher>> =
-    LazyLock::new(|| Searcher::new(STEMS.into_iter().flat_map(spellings).chain([PART_STEM])));
-/// Bytes. In a shorter text, it costs less to check each separator.
-const VECTORIZED_MIN: usize = 64;
-/// The claims of a JWT follow a dot, and begin with `{"` in base64.
-static CLAIMS_SEARCH: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b".eyJ"));
 /// The values of a name such as `has_password`.
 const FLAGS: [&str; 8] = ["0", "1", "false", "true", "no", "yes", "off", "on"];
 /// The words of OAuth's request for a token.
 const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
 /// Bytes. A shorter value under a common name is more likely a postal code or a word.
 const RANDOM_MIN: usize = 16;
-/// The characters of a token, or of an encoded password, besides letters and digits.
-const IN_WORD: &[u8] = b"-._~+/=%*!@$'()";
-/// Bytes of a name's prefix.
-const NAME_MAX: usize = 64;
-/// Bytes, enough for the longest name with its punctuation and some white space.
-const TAIL_MIN: usize = 128;
+/// Bytes of an echo. Few texts have so many by chance.
+const ECHO_START: usize = 6;
+/// Bytes, enough for the longest name with its punctuation, attributes and some white space.
+const TAIL_MIN: usize = 256;
 
 #[cfg(test)]
 mod tests {
+    use super::names::NAMES;
     use super::*;
 
     const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
@@ -430,7 +237,7 @@ mod tests {
 
     /// Only a long text gets the vectorized search.
     fn paddings() -> [String; 2] {
-        [String::new(), "\n".repeat(VECTORIZED_MIN)]
+        [String::new(), "\n".repeat(64)]
     }
 
     #[test]
@@ -477,11 +284,51 @@ mod tests {
     }
 
     #[test]
-    fn every_name_is_found_in_any_case() {
+    fn a_value_is_masked_in_other_notations_and_at_every_cut() {
+        // [WHD-6] The secrets are between `«` and `»`.
+        for marked in [
+            "next=%2Fin%3Fuser%3Da%26password%3D«b%2521»%26n%3D1&m=2",
+            "https://app.example/?back=https%3a%2f%2fa%3faccess_token%3d«b»&n=1",
+            "data=%7B%22user%22%3A+%22a%22%2C+%22password%22%3A+%22«b%5C%22c%5C%5C»%22%7D",
+            "data={%22adminPwd%22:%22«b»%22,%22n%22:1}",
+            "query=mutation%7Bin(password%3A%20%22«b»%22)%7D",
+            r#"{"password": ["«a»", "«b»"], "user": ["c"]}"#,
+            r#"{"a":"{\"api_key\":[\"«a»\",\"«b»\"],\"n\":1}"}"#,
+            "{'user': 'a', 'password': '«b\"\\'c»', 'n': 1}",
+            "<login><user>a</user><password>«b &amp; c»</password></login>",
+            "<SecretAccessKey>«a/b»</SecretAccessKey>\n<ns1:SessionToken>\n «c»</ns1:SessionToken>",
+            "<pwd><![CDATA[«a<b]»]]></pwd>",
+            r#"<wsse:Password Type="http://docs.oasis-open.org/wss/2004/01/oasis-200401-wss-username-token-profile-1.0#PasswordText">«a»</wsse:Password>"#,
+            r#"<login user="a" password="«b c»" dbPassword='«d»'/>"#,
+            r#"mutation { login(user: "a", password: "«b c»") { token } }"#,
+            r#"{"query":"mutation {\n login(input: {user: \"a\"\npassword:\"«b»\"}) { id } }"}"#,
+            "[database]\nuser = \"a\"\npassword = \"«b»\"\n",
+        ] {
+            let parts = || marked.split(['«', '»']).zip([false, true].into_iter().cycle());
+            let text = String::from_iter(parts().map(|it| it.0));
+            let expected = String::from_iter(parts().map(|(part, is_secret)| match is_secret {
+                true => "*".repeat(part.len()),
+                false => part.to_owned(),
+            }));
+            assert_eq!(with_mask(&[text.as_bytes()]), expected);
+            for cut in 0..text.len() {
+                // The start of a closing sequence counts as a part of the value.
+                let (start, end) = text.as_bytes().split_at(cut);
+                let shown = with_mask(&[start, end]);
+                let wrong = shown.bytes().zip(expected.bytes()).filter(|it| it.0 != it.1);
+                let wrong = Vec::from_iter(wrong.map(|it| it.0));
+                assert!(b"**".starts_with(&wrong), "{cut}: {shown}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_name_is_found_in_each_usual_case() {
         // [WHD-6]
         let names = NAMES.iter().filter(|it| it.1 != Rule::Key);
         for (name, padding) in names.flat_map(|(name, _)| paddings().map(|it| (name, it))) {
-            let mixed = name.replace('s', "S").replace('k', "K").replace('_', "");
+            let capitalize = |word: &str| word[..1].to_uppercase() + &word[1..];
+            let mixed = name.split('_').map(capitalize).collect();
             for name in [name.to_lowercase(), name.to_uppercase(), mixed] {
                 let text = format!("grant_type=authorization_code&monkey=1&{name}={LONG}{padding}");
                 assert_eq!(
@@ -580,6 +427,11 @@ mod tests {
             "page_token=SplxlOBeZQQYbYS6WxSbIA&csrf_token=SplxlOBeZQQYbYS6WxSbIA&compass=north",
             r#"{"token":" the","secret":"a party for Ada on Friday","pass":"3","n":"a.eyJb"}"#,
             "Your password: see the letter. <input name=\"password\"> let password=1",
+            r#"{"label":"Your password: ","hint":"Password:","n":"a"}"#,
+            r#"{"password":["This field is required."],"pwd":[]}"#,
+            "<password/>a<password>\n</password>b<has_password>no</has_password><key>a</key>",
+            "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",
+            r#"mutation In($password: String!) { login(password: $password, n: "a") }"#,
         ] {
             assert_eq!(with_mask(&[text.as_bytes()]), text);
         }
