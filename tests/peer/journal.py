@@ -42,7 +42,7 @@ NUMBER = "(?:0|[1-9][0-9]*)"
 BASE_LINES = (rf"cmtp journal base v0\nnode \S+\nindex {NUMBER}\nlog-start {NUMBER}\n(edge {NUMBER} [A-Za-z0-9+/=]+\n)*(log {NUMBER} {NUMBER}\n)*"
               rf"(time {NUMBER} {NUMBER}\n)+(kept {NUMBER}( {NUMBER}-{NUMBER})+\n)+signature \S+ [0-9a-f]{{128}}\n")
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "members", "peers", "peer-keys", "policy", "revoked", "summary", "task", "team")
+OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "mcp-request", "members", "peers", "peer-keys", "policy", "revoked", "summary", "task", "team")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -471,7 +471,9 @@ class Audit:
             require(names == sorted(set(names)), "MSH-3", "the peers do not ascend by name")
         elif kind == "peer-keys":
             KeyList.decode(content)
-        else:
+        elif kind == "mcp-request":
+            require(content[32:] in (b"\0", b"\1"), "MCP-25", "not a digest and a state")
+        elif kind == "summary":
             require(re.fullmatch(r"(\S+ [0-9]+\n)+", text), "entry", "a summary is a line `reason count` for each reason")
 
     def _joined(self, index: int, begin: int, kind: str, entry: dict) -> Journalled:

@@ -95,7 +95,8 @@ impl<'a> LostEntries<'a> {
             | EntryType::SEGMENT
             | EntryType::SUMMARY
             | EntryType::API_KEYS
-            | EntryType::TASK => false,
+            | EntryType::TASK
+            | EntryType::MCP_REQUEST => false,
             EntryType::OUTCOME if is_local_write(at, piece) => true,
             // These only prevent a second execution, until their id expires.
             EntryType::INTENT | EntryType::OUTCOME | EntryType::REFUSAL => {

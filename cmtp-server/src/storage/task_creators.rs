@@ -1,7 +1,7 @@
 //! [MCP-14] The creators of MCP tasks, in the journal and in a fleet's archive.
 //!
-//! A task and its creator are MACs, because these entries are never erased. A fleet also keeps its
-//! reservations of request IDs there.
+//! A task and its creator are MACs, because these entries are never erased. The reservations of
+//! request IDs are in the same places.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -33,12 +33,6 @@ struct Shared {
     retries: Mutex<()>,
 }
 
-/// [MCP-23] A name that no other node of the fleet can reserve. It stays reserved if this is dropped.
-pub(crate) struct Reservation {
-    shared: Arc<Shared>,
-    name: String,
-}
-
 /// The reason that a name was not reserved.
 pub(crate) enum NotReserved {
     Taken,
@@ -58,9 +52,7 @@ impl TaskCreators {
 
     /// Returns once the creator is durable. If the archive fails, the upload continues in the background.
     pub(crate) async fn record(&self, task: Digest, creator: Digest) -> io::Result<()> {
-        let note = Draft::note(EntryType::TASK, &[task.0, creator.0].concat());
-        let note = note.map_err(|_unspecified| io::Error::other("can't encrypt the entry"))?;
-        self.journal.record(Draft { is_urgent: false, ..note }).await.map_err(io::Error::other)?;
+        self.note(EntryType::TASK, &[task.0, creator.0].concat()).await?;
         let Some(shared) = self.shared.get() else { return Ok(()) };
         shared.put(task, creator).await.inspect_err(|_| {
             tokio::spawn(timeout(RETRY_FOR, Arc::clone(shared).retry(task, creator)));
@@ -69,7 +61,7 @@ impl TaskCreators {
 
     /// Returns whether the node's own journal has an entry for `task`.
     pub(crate) fn has_own(&self, task: Digest) -> io::Result<bool> {
-        Ok(self.index.get(&row_key(&task.0))?.is_some())
+        Ok(self.index.get(&row_key(TASKS, &task.0))?.is_some())
     }
 
     /// Returns the last creator of `task`.
@@ -81,31 +73,51 @@ impl TaskCreators {
         if let Ok(Some(_)) = shared {
             return shared;
         }
-        self.index.get(&row_key(&task.0))?.map_or(shared, |row| Ok(creator(&row.value)))
+        self.index.get(&row_key(TASKS, &task.0))?.map_or(shared, |row| Ok(creator(&row.value)))
     }
 
-    /// Reserves `name` among the nodes of a fleet. Returns `None` outside a fleet.
-    pub(crate) async fn reserve(&self, name: Digest) -> Result<Option<Reservation>, NotReserved> {
-        let Some(shared) = self.shared.get() else { return Ok(None) };
-        let name = HEXLOWER.encode(&name.0);
-        let reservation = Reservation { shared: Arc::clone(shared), name: name.clone() };
-        let create = move |bucket: Bucket| match bucket.replace(&name, vec![0; 32], None) {
-            Err(ArchiveError::Conflict { .. }) => Ok(false),
-            written => written.map(|_tag| true),
+    /// [MCP-23] [MCP-25] Reserves a request's `name` durably. Calls with one name must not overlap.
+    pub(crate) async fn reserve(&self, name: Digest) -> Result<(), NotReserved> {
+        let Some(shared) = self.shared.get() else {
+            if self.index.get(&row_key(REQUESTS, &name.0))?.is_some() {
+                return Err(NotReserved::Taken);
+            }
+            return Ok(self.note_request(name, RESERVED).await?);
         };
-        match shared.request(create).await {
-            Ok(true) => Ok(Some(reservation)),
-            Ok(false) => Err(NotReserved::Taken),
-            Err(error) => Err(NotReserved::Storage(error)),
-        }
+        let name = HEXLOWER.encode(&name.0);
+        let create = move |bucket: Bucket| match bucket.replace(&name, vec![0; 32], None) {
+            Err(ArchiveError::Conflict { .. }) => Ok(Err(NotReserved::Taken)),
+            written => written.map(|_tag| Ok(())),
+        };
+        shared.request(create).await?
+    }
+
+    /// Frees a reserved name, unless the storage fails.
+    pub(crate) async fn release(&self, name: Digest) {
+        let _stays_reserved = match self.shared.get() {
+            Some(shared) => {
+                let delete = move |bucket: Bucket| bucket.delete([HEXLOWER.encode(&name.0)]);
+                shared.request(delete).await
+            }
+            None => self.note_request(name, FREE).await,
+        };
+    }
+
+    async fn note_request(&self, name: Digest, state: u8) -> io::Result<()> {
+        self.note(EntryType::MCP_REQUEST, &[&name.0[..], &[state]].concat()).await
+    }
+
+    async fn note(&self, entry_type: EntryType, content: &[u8]) -> io::Result<()> {
+        let note = Draft::note(entry_type, content);
+        let note = note.map_err(|_unspecified| io::Error::other("can't encrypt the entry"))?;
+        self.journal.record(Draft { is_urgent: false, ..note }).await.map_err(io::Error::other)?;
+        Ok(())
     }
 }
 
-impl Reservation {
-    /// Frees the name, unless the storage fails.
-    pub(crate) async fn release(self) {
-        let Self { shared, name } = self;
-        let _stays_reserved = shared.request(move |bucket| bucket.delete([name])).await;
+impl From<io::Error> for NotReserved {
+    fn from(error: io::Error) -> Self {
+        Self::Storage(error)
     }
 }
 
@@ -137,26 +149,32 @@ impl Shared {
     }
 }
 
-/// Returns the index row of a `task` entry.
+/// Returns the index row of a `task` or `mcp-request` entry.
 pub(crate) fn row(piece: &Record) -> Option<Row> {
-    if piece.entry.entry_type != EntryType::TASK {
-        return None;
-    }
+    let prefix = match piece.entry.entry_type {
+        EntryType::TASK => TASKS,
+        EntryType::MCP_REQUEST => REQUESTS,
+        _ => return None,
+    };
     let content = piece.hidden.content(&piece.entry.seal)?;
-    let (task, creator) = content.split_first_chunk()?;
-    Some(Row { key: row_key(task), value: Some(creator.to_vec()) })
+    let (name, value) = content.split_first_chunk()?;
+    Some(Row { key: row_key(prefix, name), value: (value != [FREE]).then(|| value.to_vec()) })
 }
 
 fn creator(stored: &[u8]) -> Option<Digest> {
     stored.try_into().ok().map(Digest)
 }
 
-fn row_key(task: &[u8; 32]) -> Vec<u8> {
-    [&[TASKS][..], task].concat()
+fn row_key(prefix: u8, name: &[u8; 32]) -> Vec<u8> {
+    [&[prefix][..], name].concat()
 }
 
-/// Key prefix of these rows in the index.
+/// Key prefixes of these rows in the index.
 const TASKS: u8 = b'T';
+const REQUESTS: u8 = b'Q';
+/// The states in an `mcp-request` entry.
+const FREE: u8 = 0;
+const RESERVED: u8 = 1;
 /// An outage of the storage delays a call by no more than this.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);

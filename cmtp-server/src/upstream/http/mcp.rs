@@ -154,7 +154,7 @@ impl InSession {
     }
 
     /// Checks the tasks that the request is about, and waits until it may be sent.
-    pub(super) async fn start(&mut self, table: &TaskCreators) -> Result<(), Refusal> {
+    pub(super) async fn start(&mut self, table: &Arc<TaskCreators>) -> Result<(), Refusal> {
         let call = self.call.get().ok_or_else(|| Refusal::internal("the MCP message is unread"))?;
         if let Some(tasks) = &self.tasks {
             tasks.check(call.tasks(), table).await?;

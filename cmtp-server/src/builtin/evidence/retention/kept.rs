@@ -89,8 +89,8 @@ fn is_needed(index: &Index, at: u64, piece: &Record, is_destroyed: bool) -> io::
         return Ok(!is_destroyed);
     }
     if is_permanent(&piece.entry) {
-        // These only count rejections, and strangers can cause one a minute.
-        return Ok(piece.entry.entry_type != EntryType::SUMMARY);
+        // Callers can cause any number of these, and an old one no longer matters.
+        return Ok(![EntryType::SUMMARY, EntryType::MCP_REQUEST].contains(&piece.entry.entry_type));
     }
     // [GRP-5] A rebuild of the index applies the note of an erased group write at the write's own position.
     Ok(!is_destroyed || piece.entry.opcode == Opcode::EW && groups::erased(index, at)?.is_some())

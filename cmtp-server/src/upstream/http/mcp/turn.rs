@@ -1,15 +1,15 @@
 //! The requests of an MCP session that have the same `id` take turns.
 //!
 //! Servers route a response by its `id` alone. A caller could otherwise get one tool's result into the
-//! proof of another tool's call. The nodes of a fleet share their sessions, so they also reserve each turn in
-//! the archive.
+//! proof of another tool's call. A session outlasts the node's process, so each turn is also reserved in the
+//! journal, or in a fleet's archive.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, LazyLock};
 
 use cmtp_codec::Digest;
-use cmtp_spec::{Status, limits};
+use cmtp_spec::Status;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::refusal::Refusal;
 use crate::service::Reply;
-use crate::storage::task_creators::{NotReserved, Reservation, TaskCreators};
+use crate::storage::task_creators::{NotReserved, TaskCreators};
 use crate::upstream::http::mcp::has_events;
 
 /// The right to send a request with one `id`. If it is dropped early, the server may still respond to that.
@@ -28,15 +28,7 @@ pub(super) struct Turn {
     /// The result of [`normalized`].
     id: String,
     is_answered: bool,
-    /// Set in a fleet.
-    reservation: Option<Reservation>,
-}
-
-enum Holder {
-    /// The token is cancelled when the turn ends.
-    Running(CancellationToken),
-    /// The request's response has not arrived, and may do so until this time.
-    Abandoned(Instant),
+    table: Arc<TaskCreators>,
 }
 
 impl Turn {
@@ -44,42 +36,22 @@ impl Turn {
     pub(super) async fn wait(
         session: Digest,
         id: &str,
-        table: &TaskCreators,
+        table: &Arc<TaskCreators>,
     ) -> Result<Self, Refusal> {
-        let mut turn = Self::wait_in_node(session, id).await?;
-        // [MCP-23]
-        turn.reservation = table.reserve(turn.key).await.map_err(|cause| match cause {
+        let id = normalized(id);
+        let key = Digest::of(&[&session.0, id.as_bytes()].concat());
+        while let Some(running) = begin(key) {
+            running.cancelled().await;
+        }
+        let turn = Self { key, id, is_answered: false, table: Arc::clone(table) };
+        table.reserve(key).await.map_err(|cause| match cause {
             NotReserved::Taken => Refusal::not_found(UNANSWERED).without_effect(),
             NotReserved::Storage(error) => {
-                tracing::warn!(%error, "cannot reserve the id of an MCP request in the archive");
+                tracing::warn!(%error, "cannot reserve the id of an MCP request");
                 Refusal::unavailable(NO_STORAGE).without_effect().after(1)
             }
         })?;
-        turn.is_answered = false;
         Ok(turn)
-    }
-
-    /// Returns a turn whose ID is free again if it is dropped.
-    async fn wait_in_node(session: Digest, id: &str) -> Result<Self, Refusal> {
-        let id = normalized(id);
-        let key = Digest::of(&[&session.0, id.as_bytes()].concat());
-        loop {
-            let running = {
-                let mut holders = HOLDERS.lock();
-                match holders.get(&key) {
-                    Some(Holder::Running(token)) => token.clone(),
-                    Some(Holder::Abandoned(until)) if Instant::now() < *until => {
-                        return Err(Refusal::not_found(UNANSWERED).without_effect());
-                    }
-                    _ => {
-                        make_room(&mut holders);
-                        holders.insert(key, Holder::Running(CancellationToken::new()));
-                        return Ok(Self { key, id, is_answered: true, reservation: None });
-                    }
-                }
-            };
-            running.cancelled().await;
-        }
     }
 
     /// Ends the turn with the whole of `reply`. Only the JSON-RPC response frees the ID: a server may end
@@ -153,27 +125,34 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let key = self.key;
         if self.is_answered
-            && let Some(reservation) = self.reservation.take()
             && let Ok(runtime) = Handle::try_current()
         {
+            let table = Arc::clone(&self.table);
             runtime.spawn(async move {
-                reservation.release().await;
-                end(key, true);
+                table.release(key).await;
+                end(key);
             });
         } else {
-            end(key, self.is_answered);
+            end(key);
+        }
+    }
+}
+
+/// Begins the turn with this key, or returns the token of the running one.
+fn begin(key: Digest) -> Option<CancellationToken> {
+    match RUNNING.lock().entry(key) {
+        Entry::Occupied(running) => Some(running.get().clone()),
+        Entry::Vacant(free) => {
+            free.insert(CancellationToken::new());
+            None
         }
     }
 }
 
 /// Ends the turn with this key, and wakes the requests that wait for it.
-fn end(key: Digest, is_answered: bool) {
-    let mut holders = HOLDERS.lock();
-    let own = match is_answered {
-        true => holders.remove(&key),
-        false => holders.insert(key, Holder::Abandoned(Instant::now() + ABANDONED_FOR)),
-    };
-    if let Some(Holder::Running(token)) = own {
+fn end(key: Digest) {
+    let token = RUNNING.lock().remove(&key);
+    if let Some(token) = token {
         token.cancel();
     }
 }
@@ -186,31 +165,15 @@ fn normalized(id: &str) -> String {
     number.map_or(text, |number| (number + 0.0).to_string())
 }
 
-/// Frees old entries before the table would grow.
-fn make_room(holders: &mut HashMap<Digest, Holder>) {
-    if holders.len() < holders.capacity() {
-        return;
-    }
-    let is_full = holders.len() >= HOLDERS_MAX;
-    let now = Instant::now();
-    holders.retain(|_, it| !matches!(it, Holder::Abandoned(until) if is_full || *until <= now));
-    // The next pass must not follow at once.
-    holders.reserve(holders.len());
-}
-
-/// It is shared by all routes, so that it outlasts a reload.
-static HOLDERS: LazyLock<Mutex<HashMap<Digest, Holder>>> = LazyLock::new(Mutex::default);
-/// At 48 bytes each, the table stays below 30 MB.
-const HOLDERS_MAX: usize = 200_000;
+/// The running turns. It is shared by all routes, so that it outlasts a reload.
+static RUNNING: LazyLock<Mutex<HashMap<Digest, CancellationToken>>> = LazyLock::new(Mutex::default);
 const ACCEPTED: Status = Status(202);
 /// The statuses below 500 with which a proxy ends a request that the server may still process.
 const GAVE_UP: [u16; 2] = [408, 499];
 /// After a longer response, only a client that repeats an ID notices, which MCP forbids.
 const TAIL_BYTES: usize = 32 << 10;
-const ABANDONED_FOR: Duration = Duration::from_secs(limits::WRITE_STREAM_MAX);
 const UNANSWERED: &str = "the server may still respond to an earlier request with this id; use another id, or start a new session";
-const NO_STORAGE: &str =
-    "the node cannot reach its fleet's storage to check this request's id; try again";
+const NO_STORAGE: &str = "the node cannot store this request's id; try again";
 
 #[cfg(test)]
 mod tests {

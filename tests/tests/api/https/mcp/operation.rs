@@ -63,7 +63,7 @@ fn a_read_has_an_entry_if_its_client_leaves_and_no_message_is_sent_twice() {
 
 #[test]
 fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
-    // [MCP-6] [MCP-14] [DOR-25]
+    // [MCP-6] [MCP-14] [MCP-25] [DOR-25]
     let upstream = Upstream::start();
     let config = config("").replace("UPSTREAM", &upstream.url());
     let mut cluster = Cluster::single_node(&config.replace("PORT", "0"), None);
@@ -85,16 +85,20 @@ fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
     let first = serving();
     let signed_in = |call: Call| call.header("authorization", &format!("Bearer {key}"));
     let sent = signed_in(tasks::start()).header(HOLD, "1").send(&addresses[&first]).unwrap();
-    upstream.held().respond(200, &[("connection", "close")], tasks::creation("t1").as_bytes());
-    sent.response().unwrap().finish().unwrap();
+    let opened = [("mcp-session-id", "s1"), ("connection", "close")];
+    upstream.held().respond(200, &opened, tasks::creation("t1").as_bytes());
+    let created = sent.response().unwrap().finish().unwrap();
+    let in_session = |tool| call(tool).header("mcp-session-id", created.header("mcp-session-id"));
     upstream.take_one();
-    let sent = call("refund").header(HOLD, "1").send(&addresses[&first]).unwrap();
+    let sent = in_session("refund").header(HOLD, "1").send(&addresses[&first]).unwrap();
     let held = upstream.held();
     cluster[first].kill();
     assert!(sent.response().is_err());
     drop(held);
 
     let second = serving();
+    let repeated = in_session("search").try_to(&addresses[&second]).unwrap();
+    assert!(repeated.text().contains("use another id"), "{repeated}");
     assert_eq!(call("search").try_to(&addresses[&second]).unwrap().status(), 200);
     let targets =
         Vec::from_iter(upstream.take().iter().map(|it| it.header("cmtp-target").to_owned()));

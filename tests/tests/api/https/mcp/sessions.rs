@@ -179,3 +179,34 @@ fn a_session_never_has_two_requests_with_one_id_at_the_server() {
         upstream.take();
     }
 }
+
+#[test]
+fn an_id_without_a_response_stays_reserved_after_a_restart() {
+    // [MCP-25]
+    let mut tools = Tools::new();
+    let way = tools.listener();
+    let session = way.open_session();
+    let call = |body: &str, id: u8| {
+        post(&body.replace("\"id\":7", &format!("\"id\":{id}"))).header(SESSION, &session)
+    };
+    let search = tool_call("search", "tea");
+    let hold = |call: Call| {
+        let sent = way.signed_in(call).header(HOLD, "1").send(&way.door.address).unwrap();
+        let held = way.scene.upstream.held();
+        way.scene.upstream.take_one();
+        (sent, held)
+    };
+    assert_eq!(way.send(call(&search, 1)).status(), 200);
+    way.scene.upstream.take_one();
+    let (left, held) = hold(call(&search, 2));
+    drop(left);
+    held.assert_closed();
+    let _running = [call(&search, 3), call(&message("resources/read"), 4)].map(hold);
+    tools.public.scene.node.kill();
+    tools.public.scene.node.restart();
+    for (id, status) in [(1, 200), (2, 404), (3, 404), (4, 404), (5, 200)] {
+        assert_eq!(tools.listener().send(call(&search, id)).status(), status, "{id}");
+        assert_eq!(tools.public.scene.upstream.take().len(), usize::from(status == 200), "{id}");
+    }
+    tools.public.scene.audit();
+}
