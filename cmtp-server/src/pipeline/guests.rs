@@ -18,7 +18,8 @@ use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::storage::quota::Payer;
 
-/// The callers whose last call an API has accepted, each as a hash of the API, the address and the secret headers.
+/// The callers whom an API has accepted and not rejected since, each as a hash of the API, the address and the
+/// secret headers.
 pub(super) struct AcceptedCallers {
     hasher: RandomState,
     hashes: Cache<u64, ()>,
@@ -84,7 +85,7 @@ impl<'a> UncheckedCall<'a> {
         (!may_try).then(rejection)
     }
 
-    /// Counts the call as a guest's if it was rejected, and otherwise remembers its caller.
+    /// Remembers the API's decision on the caller, and counts the call as a guest's unless the caller is accepted.
     pub(super) fn finish(&self, response: &ResponseBuilder<'_>) {
         let LocalRequest { secrets, sender, .. } = self.request;
         let status = response.status();
@@ -92,13 +93,19 @@ impl<'a> UncheckedCall<'a> {
         let is_rejected = !response.is_dispatched
             || matches!(status, Status::TOKEN_INVALID | Status::FORBIDDEN | CLIENT_CLOSED_REQUEST)
             || status >= Status::BAD_REQUEST && secrets.iter().all(|it| it.is_empty());
+        // An API may send a redirect or any other error before it looks at the credentials.
+        let is_accepted = status.0 < 300
+            || status == Status::NOT_MODIFIED
+            || sender.unchecked.last_user.is_some();
         let hashes = &self.pipeline.accepted_callers.hashes;
         if is_rejected {
             hashes.remove(&self.caller);
-            self.pipeline.ledger.quota.count_as_guest(&self.payer, sender.address, clock::now());
-        } else {
-            hashes.insert(self.caller, ());
+        } else if is_accepted {
+            return hashes.insert(self.caller, ());
+        } else if hashes.get(&self.caller).is_some() {
+            return;
         }
+        self.pipeline.ledger.quota.count_as_guest(&self.payer, sender.address, clock::now());
     }
 }
 
@@ -111,4 +118,4 @@ pub(super) fn is_small(origin: &Layer, reply: usize) -> bool {
 /// An ordinary login has about half as many bytes, and so has the head of a browser's request.
 const SMALL_MAX: usize = 4096;
 const OVER_QUOTA: &str = "rejected calls from this network have reached their daily journal quota; \
-     first send a request of under 4 KiB with the same credentials, which the API must accept";
+     first send a request of under 4 KiB with the same credentials, for which the API must report success";

@@ -62,14 +62,22 @@ fn rejected_calls_have_the_quota_of_guests() {
     let status = |token: &str, bytes: usize| public.send(&post(token, bytes)).status();
     // The quota lasts for two of these bodies. A customer's ordinary error does not count.
     let large = limits::GUEST_JOURNAL_MAX as usize / 3 + 1;
+    respond(post("customer", 1), 200);
     respond(post("customer", large), 404);
-    respond(post("junk", large), 401);
+    for (token, status) in [("400", 400), ("404", 404), ("302", 302), ("500", 500)] {
+        respond(post(token, large / 8), status);
+    }
+    respond(post("junk", large / 2), 401);
     respond(post("", large), 404);
     assert_eq!(status("early", 5000), 200);
     respond(post("junk", large), 403);
     for (token, bytes, expected) in [
         ("junk", 5000, 429),
         ("", 5000, 429),
+        ("400", 5000, 429),
+        ("404", 5000, 429),
+        ("302", 5000, 429),
+        ("500", 5000, 429),
         ("customer", 5000, 200),
         ("new", 5000, 429),
         ("new", 1, 200),
