@@ -22,7 +22,7 @@ pub use cmtp_codec::session::{GrantName, ScopeTexts};
 pub(crate) use crate::session::authenticator::Authenticator;
 pub use crate::session::error::LoginError;
 #[cfg(feature = "door")]
-pub(crate) use crate::session::login::targets_request_with_routes;
+pub(crate) use crate::session::login::targets_request_with;
 pub(crate) use crate::session::login::{
     Handshake, hangup_request, join_request, list_request, targets_request,
 };

@@ -10,6 +10,7 @@ pub(super) mod received;
 pub(super) mod recording;
 pub(super) mod relay;
 pub(super) mod remote;
+mod removed;
 pub(super) mod routes;
 
 use std::sync::Arc;

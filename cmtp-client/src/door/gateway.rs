@@ -255,7 +255,18 @@ impl Gateway {
         let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
         let Some(node) = self.context.backend.remote() else { return Ok(()) };
         node.check_connection().await?;
-        node.api_route(&api.name, true).await.map(drop)
+        node.api_route(&api.name, true).await?;
+        node.maintain_removed_users().await;
+        Ok(())
+    }
+
+    /// Checks that the node's operator has not removed the user `id` of this shared door.
+    ///
+    /// # Errors
+    /// The user was removed, or the door has never reached the node.
+    pub async fn check_user(&self, id: &str) -> Result<(), Problem> {
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.check_user(id).await
     }
 
     /// Checks that the gateway could store a small proof.

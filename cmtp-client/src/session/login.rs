@@ -311,10 +311,10 @@ pub(crate) fn targets_request() -> Result<Request, CallError> {
     Ok(Request::new(target(binding::SESSION_TARGETS)?))
 }
 
-/// [SES-22] Builds the request that also lists the routes, for an HTTP gateway.
+/// [SES-22] [DOR-51] Builds an HTTP gateway's request for the routes or the removed users.
 #[cfg(feature = "door")]
-pub(crate) fn targets_request_with_routes() -> Result<Request, CallError> {
-    let target = target(binding::SESSION_TARGETS)?.with_words(["http"]);
+pub(crate) fn targets_request_with(words: &[&str]) -> Result<Request, CallError> {
+    let target = target(binding::SESSION_TARGETS)?.with_words(words.iter().copied());
     Ok(Request::new(
         target.map_err(|_too_long| PrepareError::Layer(DecodeErrorKind::PayloadTooLong))?,
     ))

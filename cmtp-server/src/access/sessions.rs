@@ -21,7 +21,7 @@ use cmtp_codec::Digest;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Message, Random};
-use cmtp_codec::team::{Change, Naming, Team, TeamEntry};
+use cmtp_codec::team::{Change, MemberState, Naming, Team, TeamEntry};
 use cmtp_spec::EntryType;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -94,6 +94,13 @@ impl Sessions {
     /// [TEM-9] Returns whether the operator has removed the user `id` of a shared door.
     pub(crate) fn has_removed(&self, id: &str) -> bool {
         self.grants.lock().has_removed(Some(id))
+    }
+
+    /// [DOR-51] Returns the keys of all removed users and personas, in ascending order.
+    pub(crate) fn removed_keys(&self) -> Vec<PublicKey> {
+        let grants = self.grants.lock();
+        let removed = grants.team.after(None).filter(|(_, it)| it.state == MemberState::Removed);
+        removed.map(|(key, _)| *key).collect()
     }
 
     /// [ERA-12] Cuts the streams of the user whose id has this digest, and waits up to `timeout` for

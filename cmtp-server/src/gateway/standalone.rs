@@ -107,7 +107,9 @@ struct OnlySite {
 impl SharedDoor {
     /// Creates a door for the node `node`. `gateway` must have an API, and a scope that includes all of it.
     pub fn new(gateway: Arc<Gateway>, node: PublicKey, config: SharedDoorConfig) -> Self {
-        let site = Site::new(gateway, ProofFiles::new(config.proofs, node, &config.proof_secret));
+        let proofs =
+            ProofFiles::new(Arc::clone(&gateway), config.proofs, node, &config.proof_secret);
+        let site = Site::new(gateway, proofs);
         site.configure(SiteSettings {
             keys: KeySource::File(config.keys, None),
             issuers: Arc::new(config.issuers),

@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use cmtp_codec::http::RouteDescription;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Fqmn, Pattern};
+use cmtp_codec::{Digest, Fqmn, Pattern};
 use cmtp_spec::{FieldIndex, Status, Step, binding, limits};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::access::Iam;
 use crate::access::peers::Peer;
 use crate::access::token::Token;
 use crate::config::spelled;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
@@ -46,6 +47,12 @@ pub(super) async fn list_callables(
     &Targets { live, iam, credentials, admitted, .. }: &Targets<'_>,
     response: &mut ResponseBuilder<'_>,
 ) -> Result<(), Fault> {
+    let args = arguments(response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
+    if let [word, known] = &args[..]
+        && word == "removed"
+    {
+        return list_removed(iam, admitted, known, response).await;
+    }
     let token = &admitted.token;
     let found = permitted(live, iam, token, candidates(live, iam, token));
     let mut list = json!({ "targets": describe(&found) });
@@ -57,13 +64,34 @@ pub(super) async fn list_callables(
         list["peers"] = json!(peers);
     }
     // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
-    let args = arguments(response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
     if args == ["http"] {
         let routes = gateway_routes(&found, |target| admitted.policy_caller.is_door(target));
         if routes.iter().any(|route| route.door) {
             credentials.mark_door(admitted.caller, iam);
         }
         list["routes"] = json!(routes);
+    }
+    response.append_reply(Step::SERVE, Reply::ok("application/json", list.to_string())).await?;
+    response.finish_read().await
+}
+
+/// [DOR-51] Responds to a door with the keys of removed users, unless their digest is `known`.
+async fn list_removed(
+    iam: &Iam,
+    admitted: &Admitted,
+    known: &Value,
+    response: &mut ResponseBuilder<'_>,
+) -> Result<(), Fault> {
+    let doors = admitted.policy_caller.policies.policies().doors();
+    if !doors.iter().any(|it| it.door == admitted.caller) {
+        response.reject(Step::SERVE, &Refusal::forbidden("only a door may list removed users"))?;
+        return response.finish_rejected(true).await;
+    }
+    let keys = iam.sessions.removed_keys();
+    let digest = Digest::of(&Vec::from_iter(keys.iter().flat_map(|it| it.0)));
+    let mut list = json!({ "digest": digest.to_string() });
+    if list["digest"] != *known {
+        list["removed"] = keys.iter().map(ToString::to_string).collect();
     }
     response.append_reply(Step::SERVE, Reply::ok("application/json", list.to_string())).await?;
     response.finish_read().await

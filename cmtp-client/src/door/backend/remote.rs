@@ -13,6 +13,7 @@ use crate::connection::streaming::Streaming;
 use crate::door::backend::received::{Chunks, Complete, Proof, Received, announced_length};
 use crate::door::backend::recording::Recording;
 use crate::door::backend::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
+use crate::door::backend::removed::RemovedUsers;
 use crate::door::backend::routes::{Route, RouteCache, RoutesError};
 use crate::door::problem::Problem;
 use crate::door::proofs::{Owner, ProofStore};
@@ -30,6 +31,7 @@ use crate::url::peer::PeerRef;
 pub(in crate::door) struct RemoteNode {
     channel: Channel,
     routes: RouteCache,
+    removed: RemovedUsers,
     peers: KnownPeers,
     /// `None` unless the door is for an API.
     proofs: Option<Arc<ProofStore>>,
@@ -43,7 +45,14 @@ impl RemoteNode {
         peers: KnownPeers,
         proofs: Option<Arc<ProofStore>>,
     ) -> Self {
-        Self { channel, routes: RouteCache::default(), peers, proofs, broken: OnceLock::new() }
+        Self {
+            channel,
+            routes: RouteCache::default(),
+            removed: RemovedUsers::default(),
+            peers,
+            proofs,
+            broken: OnceLock::new(),
+        }
     }
 
     /// Returns the route of an API. With `as_door`, the node must admit this door as a shared one.
@@ -70,6 +79,15 @@ impl RemoteNode {
 
     pub(in crate::door) async fn forget_unless_new(&self, route: &Arc<Route>) {
         self.routes.forget_unless_new(route).await;
+    }
+
+    /// Rejects a shared door's user whom the operator has removed.
+    pub(in crate::door) async fn check_user(&self, id: &str) -> Result<(), Problem> {
+        self.removed.check(&self.channel, id).await
+    }
+
+    pub(in crate::door) async fn maintain_removed_users(&self) {
+        self.removed.maintain(&self.channel).await;
     }
 
     /// Returns the key of one of the node's peers. `notify` learns of a newly pinned one.

@@ -9,11 +9,12 @@ use cmtp_codec::{Fqmn, Pattern};
 use cmtp_spec::{Status, limits};
 use cmtp_view::printable;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::channel::{Channel, ChannelError};
-use crate::session::targets_request_with_routes;
+use crate::session::targets_request_with;
 
 /// A route to a service outside the node, with the rules that a gateway derives from it.
 #[derive(Debug, Deserialize)]
@@ -244,8 +245,21 @@ async fn fetch(channel: &Channel) -> Result<Vec<ListedRoute>, RoutesError> {
     struct Body {
         routes: Vec<Route>,
     }
+    let body: Body = list(channel, &["http"]).await?;
+    let listed = body.routes.into_iter().filter_map(|route| {
+        let (pattern, is_write) = route.pattern()?;
+        Some(ListedRoute { pattern, is_write, route: Arc::new(route) })
+    });
+    Ok(listed.collect())
+}
+
+/// Reads the node's list of targets with these arguments.
+pub(super) async fn list<T: DeserializeOwned>(
+    channel: &Channel,
+    words: &[&str],
+) -> Result<T, RoutesError> {
     let call = async {
-        let request = channel.prepare(targets_request_with_routes()?).await?;
+        let request = channel.prepare(targets_request_with(words)?).await?;
         channel.send_until_answered(&request, TIMEOUT).await
     };
     let answer = call.await.map_err(|error: ChannelError| RoutesError::Call(error.into()))?;
@@ -253,13 +267,8 @@ async fn fetch(channel: &Channel) -> Result<Vec<ListedRoute>, RoutesError> {
         let detail = printable(answer.detail().unwrap_or_default());
         return Err(RoutesError::Rejected { status: answer.status(), detail });
     }
-    let body: Body = serde_json::from_slice(&answer.body().unwrap_or_default())
-        .map_err(|_no_routes| RoutesError::Unsupported)?;
-    let listed = body.routes.into_iter().filter_map(|route| {
-        let (pattern, is_write) = route.pattern()?;
-        Some(ListedRoute { pattern, is_write, route: Arc::new(route) })
-    });
-    Ok(listed.collect())
+    serde_json::from_slice(&answer.body().unwrap_or_default())
+        .map_err(|_no_list| RoutesError::Unsupported)
 }
 
 const AGE_MAX: Duration = Duration::from_secs(60);

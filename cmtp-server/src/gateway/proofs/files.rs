@@ -1,13 +1,14 @@
 //! The proofs of a door that has its own files.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use cmtp_client::door::{Problem, ProofFile};
+use cmtp_client::door::{Gateway, Problem, ProofFile};
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::DoorUser;
 use data_encoding::HEXLOWER;
@@ -22,14 +23,20 @@ use crate::gateway::proofs::{Owner, Proof, ProofSource, incomplete, not_yours, u
 /// The directory of a gateway's proofs. A name is the message id, and a MAC of it and the user.
 #[derive(Debug)]
 pub(crate) struct ProofFiles {
+    gateway: Arc<Gateway>,
     directory: PathBuf,
     node: PublicKey,
     key: hmac::Key,
 }
 
 impl ProofFiles {
-    pub(crate) fn new(directory: PathBuf, node: PublicKey, secret: &[u8; 32]) -> Self {
-        Self { directory, node, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
+    pub(crate) fn new(
+        gateway: Arc<Gateway>,
+        directory: PathBuf,
+        node: PublicKey,
+        secret: &[u8; 32],
+    ) -> Self {
+        Self { gateway, directory, node, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
     }
 
     async fn read(&self, name: &str, user: &str, allows_partial: bool) -> Result<Proof, Problem> {
@@ -41,6 +48,8 @@ impl ProofFiles {
         };
         let id = name.get(..32).and_then(|id| Uuid::try_parse(id).ok()).filter(is_own);
         let id = id.ok_or_else(not_yours)?;
+        // [DOR-51] A door MUST NOT serve a proof to a removed user.
+        self.gateway.check_user(user).await?;
         // The partial file comes first, because it is renamed to the complete one.
         let partial = self.file(id, false).await?;
         let (file, file_name) = match (self.file(id, true).await?, partial) {

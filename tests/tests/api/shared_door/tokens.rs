@@ -218,6 +218,33 @@ fn a_removed_user_is_rejected_until_added_again() {
 }
 
 #[test]
+fn a_removed_user_gets_no_earlier_proof() {
+    // [DOR-51]
+    let mut shared = Shared::process(&format!("{STAFF}{OPERATOR}"), &[]);
+    let downloads = ["ada", "bob", "cy"].map(|user| {
+        let token = token(user, &["staff"]);
+        let response = with(&token, "GET /").to(&shared.door);
+        with(&token, &format!("GET {}", response.header("cmtp-proof")))
+    });
+    let statuses = || downloads.each_ref().map(|it| it.to(&shared.door).status());
+    for (command, user, expected) in [
+        ("remove", "corp/ada", [403, 200, 200]),
+        ("remove", "corp/bob", [403, 403, 200]),
+        ("add", "corp/ada", [200, 403, 200]),
+    ] {
+        shared.scene.node.cmtpd(&["member", command, user]).succeeded();
+        until("the door knows of the change", || (statuses() == expected).then_some(()));
+    }
+    let url = shared.scene.node.url(r#"0xI:session:targets:["removed",""]"#);
+    shared.scene.home.cmtp(["login", &shared.scene.node.url(""), "--yes"]).succeeded();
+    let listed = shared.scene.home.cmtp(["call", &url]);
+    assert!(listed.err().contains("only a door"), "{listed:?}");
+    shared.scene.audit();
+    shared.scene.node.kill();
+    assert_eq!(statuses(), [200, 403, 200]);
+}
+
+#[test]
 fn the_api_gets_the_user_of_a_login_too() {
     // [ISS-26]
     let state = DoorState::new("shop");
