@@ -303,6 +303,8 @@ fn a_removal_names_the_users_other_apis_and_reserves_the_name() {
         }
         let listed = cmtpd(place, "shop", &["api-key", "list", "--json"]);
         assert_eq!(listed.both(), "", "{place}");
+        let mistyped = run(place, "shop", &["api-key", "add", "acne", "--same-user"]);
+        assert!(mistyped.exited(1).err().contains("check the spelling"), "{place}: {mistyped:?}");
         // A user who has a key can get one for any API that has not removed them.
         cmtpd(place, "shop", &["api-key", "add", "acme", "--same-user"]);
         cmtpd(place, "stock", &["api-key", "add", "acme"]);

@@ -77,6 +77,11 @@ impl ApiKey {
         keys.iter().any(|key| key.sha256 == hash)
     }
 
+    /// Returns whether the user `name` has a key in `keys`, or was removed from them.
+    pub fn is_known(keys: &[Self], name: &str) -> bool {
+        keys.iter().any(|key| key.is_of(name)) || Self::was_removed(keys, name)
+    }
+
     /// Returns the record of a removed name, if `sha256` is that of such a record.
     ///
     /// It is shorter than any key, so that it fits on a full disk.
@@ -299,6 +304,9 @@ pub enum ApiKeyError {
          choose another name, or pass --same-user if the key is for the same customer"
     )]
     Removed(String),
+    /// No key with this name was removed.
+    #[error("no removed key was named {0:?}; check the spelling, or omit --same-user")]
+    NotRemoved(String),
     /// The user already has a second key.
     #[error("{0} already has two keys; remove the first: cmtpd api-key remove {0} --old")]
     HasTwo(String),

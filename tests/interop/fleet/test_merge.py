@@ -28,6 +28,8 @@ class Merge(Fleet):
     def test_an_erasure_that_only_a_stopped_node_knows_returns(self):
         # [FLT-21]
         unaware, informed = nodes = self.start(1) + self.start(1)
+        self.api_key("add", "carl")
+        self.api_key("remove", "carl")
         for is_done, part in itertools.product((True, False), ("/fleet/roster", "/fleet/")):
             with self.subTest(is_done=is_done, part=part):
                 key = self.api_key("add", "carl", "--same-user").stdout.strip()

@@ -60,6 +60,7 @@ impl Public {
         let (upstream, home, port) = (Upstream::start(), Home::new(), reserve_port());
         let config = config.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
         let own = home.file("data");
+        let is_restored = data.is_some_and(|it| it.join("doors").exists());
         let listen = format!("127.0.0.1:{}", reserve_port());
         let node = Node::start_at(
             data.unwrap_or(&own),
@@ -67,8 +68,8 @@ impl Public {
             &listen,
             ACCESS_LOG.map(str::to_owned).into(),
         );
-        let (key, door) =
-            (add_key(&node, &["ada", "--same-user"]), ApiDoor::in_node(&node, port, home.file("")));
+        let key = add_key(&node, if is_restored { &["ada", "--same-user"] } else { &["ada"] });
+        let door = ApiDoor::in_node(&node, port, home.file(""));
         Self { scene: Scene { node, upstream, home }, door, key }
     }
 

@@ -141,6 +141,7 @@ impl Key {
                 if is_new && flags.was_removed_elsewhere(local(&name), &store) {
                     bail!(ApiKeyError::Removed(local(&name).to_owned()));
                 }
+                let is_unknown = same_user && !flags.knows_user(local(&name), &store);
                 let mut groups = local_groups(&group);
                 if groups.is_empty() && !next {
                     ensure!(
@@ -156,6 +157,10 @@ impl Key {
                     // [DOR-49] The name of a removed key MUST NOT be given to another user.
                     _ if is_new && ApiKey::was_removed(keys, local(&name)) => {
                         Err(ApiKeyError::Removed(local(&name).to_owned()))
+                    }
+                    // Another API's damaged file hides this one from the check above.
+                    _ if is_unknown && !ApiKey::is_known(keys, local(&name)) => {
+                        Err(ApiKeyError::NotRemoved(local(&name).to_owned()))
                     }
                     (false, _) => {
                         let end = expires.and_then(|it| it.0);

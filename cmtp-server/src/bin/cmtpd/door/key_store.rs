@@ -96,6 +96,12 @@ impl KeyStoreArgs {
             && !all.iter().flat_map(|(_, keys)| keys).any(|key| key.name == name)
     }
 
+    /// Returns whether some API has a key for the user `name`, or has removed that user.
+    pub(super) fn knows_user(&self, name: &str, store: &KeyStore) -> bool {
+        let all = self.keys_beside(store).unwrap_or_default();
+        all.iter().any(|(_, keys)| ApiKey::is_known(keys, name))
+    }
+
     /// Returns the entries of each API of the same node, door directory or fleet.
     fn keys_beside(&self, store: &KeyStore) -> anyhow::Result<Vec<(String, Vec<ApiKey>)>> {
         Ok(match (&store.place, &store.node) {
