@@ -31,8 +31,8 @@ pub enum ClusterError {
     /// The data directory of a new member already has a node.
     #[error("{} already has a node; a new member needs an empty data directory", .0.display())]
     NotEmpty(PathBuf),
-    /// The data directory was restored or recovered, and has not started its new log yet.
-    #[error("{} was restored or recovered; if it is a member's backup, finish `cmtpd cluster recover` first; then start it once as a single node, without the flags and variables of a member", .0.display())]
+    /// The data directory is a backup, or was restored or recovered and has not started its new log yet.
+    #[error("{} is a backup, or was restored or recovered. Pass a backup to `cmtpd restore`, and repeat an interrupted `cmtpd cluster recover`. Then start the node once as a single node, without the flags and variables of a member", .0.display())]
     Restored(PathBuf),
     /// The data directory is the rehearsal of a restore.
     #[error("{} comes from `cmtpd restore --test`, so it can't start a cluster, whose other members would write to the real node's archive", .0.display())]

@@ -24,11 +24,11 @@ use crate::node_keys::{RootKey, Rotation, RotationTime, Succession};
 use crate::storage::cluster::{Directory, Salvage};
 use crate::storage::journal::JournalMetrics;
 
-/// A stopped member, or a restored backup, that is to continue without its cluster.
+/// A stopped member that is to continue without its cluster.
 pub struct Survivor {
     data: PathBuf,
     replica: Replica,
-    /// `None` for a backup.
+    /// `None` in a restore, and after an interrupted recovery.
     salvage: Option<Salvage>,
 }
 
@@ -52,9 +52,16 @@ impl Survivor {
     /// # Errors
     /// [`ClusterError`] names the cause.
     pub fn open(data: &Path) -> Result<Self, ClusterError> {
-        if !is_member(data) && !is_copy(data) {
-            return Err(ClusterError::NotMember(data.to_owned()));
+        if is_member(data) {
+            return Self::open_unchecked(data);
         }
+        // [CLU-24] Only a restore ends the access that a backup still has.
+        let error = if is_copy(data) { ClusterError::Restored } else { ClusterError::NotMember };
+        Err(error(data.to_owned()))
+    }
+
+    /// Like [`Self::open`], but also opens a member's backup. The caller must apply LOG-30.
+    pub(super) fn open_unchecked(data: &Path) -> Result<Self, ClusterError> {
         // [CLU-47] A part of the journal would pass for the whole.
         if is_importing(data) || lacks_first_copy(data) {
             return Err(ClusterError::CatchingUp);
@@ -103,8 +110,15 @@ impl Survivor {
         write_settings(&replica, &data).map_err(at(&data))?;
         write_peers(&replica, &data).map_err(at(&data.join(PEERS)))?;
         mark_as_copy(&data, journal.entries()).map_err(at(&data))?;
-        remove_cluster(&data).map_err(at(&data.join(CLUSTER)))?;
+        let cluster = data.join(CLUSTER);
+        destroy_membership(&data).map_err(at(&cluster))?;
         keys.save(&data, false)?;
+        // The directory goes last, because it tells an interrupted recovery from a backup.
+        if is_member(&data) {
+            fs::remove_dir_all(&cluster)
+                .and_then(|()| sync_directory(&data))
+                .map_err(at(&cluster))?;
+        }
         let (entries, key_list) = (journal.entries(), keys.list().number);
         Ok(Recovered { node: keys.public(), entries, last_entry: moment.last_entry, key_list })
     }
@@ -162,16 +176,16 @@ fn set_aside(directory: &Path, replaced: &Path) -> io::Result<()> {
     fs::rename(directory, replaced)
 }
 
-fn remove_cluster(data: &Path) -> io::Result<()> {
+/// Removes the member's key and its Raft log.
+fn destroy_membership(data: &Path) -> io::Result<()> {
     if identity::path(data).exists() {
         fs::remove_file(identity::path(data))?;
         sync_directory(&data.join(CLUSTER))?;
     }
     if is_member(data) {
         Salvage::destroy(&Directory::create(raft_directory(data))?)?;
-        fs::remove_dir_all(data.join(CLUSTER))?;
     }
-    sync_directory(data)
+    Ok(())
 }
 
 const RECOVERED_CONFIG: &str = "recovered.toml";

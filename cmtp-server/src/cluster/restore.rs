@@ -534,8 +534,9 @@ fn replace_secrets(staging: &Path, root: &RootKey) -> Result<u64, RotateError> {
 /// Turns a member's backup into a single node, and returns the number of its new key list.
 fn leave_cluster(staging: &Path, root: &RootKey) -> Result<u64, RestoreError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let recovered =
-        runtime.map_err(at(staging))?.block_on(async { Survivor::open(staging)?.recover(root) });
+    let recovered = runtime
+        .map_err(at(staging))?
+        .block_on(async { Survivor::open_unchecked(staging)?.recover(root) });
     Ok(recovered?.key_list)
 }
 

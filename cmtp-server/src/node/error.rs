@@ -25,8 +25,8 @@ pub enum NodeError {
     Key(#[from] NodeKeysError),
     /// The data directory belongs to a cluster member.
     #[error(
-        "{} belongs to a cluster member, and cannot run as a single node; to restore a member's backup, run \
-         `cmtpd cluster recover`; if only its directory `cluster` is lost and the other members have a leader, replace the member", data.display()
+        "{} belongs to a cluster member, and cannot run as a single node; pass a member's backup to \
+         `cmtpd restore`; if only its directory `cluster` is lost and the other members have a leader, replace the member", data.display()
     )]
     Member {
         /// The data directory.

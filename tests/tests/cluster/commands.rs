@@ -106,7 +106,8 @@ fn a_member_without_a_leader_is_backed_up_only_when_stopped() {
     for part in ["the backup was made", &reach] {
         assert!(output.err().contains(part), "{output:?}");
     }
-    succeeds(&Node::stopped(&to), &["cluster", "recover", "--yes", "--root", &cluster.root()]);
+    let restore = ["restore", to.to_str().unwrap(), "--root", &cluster.root()];
+    succeeds(&Node::stopped(&cluster.file("restored")), &restore);
 }
 
 #[test]

@@ -139,11 +139,16 @@ fn old_copies_of_a_member_cannot_return() {
     succeeds(&cluster[2], &["backup", backup.to_str().unwrap()]);
     let error = fails(&Node::stopped(&backup), &["cluster", "invite"]);
     assert!(error.contains("member"), "{error}");
-    let error = fails(&Node::stopped(&backup), &["serve", "--listen", "127.0.0.1:0"]);
-    assert!(error.contains("cmtpd cluster recover"), "{error}");
-    succeeds(&Node::stopped(&backup), &["cluster", "recover", "--yes", "--root", &root]);
+    // [LOG-30] Only a restore ends the backup's access.
+    let recover = ["cluster", "recover", "--yes", "--root", &root];
+    for command in [&recover[..], &["serve", "--listen", "127.0.0.1:0"]] {
+        let error = fails(&Node::stopped(&backup), command);
+        assert!(error.contains("backup to `cmtpd restore`"), "{error}");
+    }
+    let data = cluster.file("restored");
+    succeeds(&Node::stopped(&data), &["restore", backup.to_str().unwrap(), "--root", &root]);
     let restored =
-        Node::start_in(&backup, &fs::read_to_string(backup.join("recovered.toml")).unwrap(), &[]);
+        Node::start_in(&data, &fs::read_to_string(data.join("recovered.toml")).unwrap(), &[]);
     let reader = User::new(&restored);
     assert_eq!(reader.body(&restored.url("0xS:0x001:color"), &[]), "blue");
     let denied = reader.call(&restored.url("0xS:0x002:color"), &[]);
@@ -166,7 +171,10 @@ fn old_copies_of_a_member_cannot_return() {
     cluster.grow(3);
     cluster.command(&["cluster", "check"]);
     cluster.stop(1);
-    succeeds(&cluster[1], &["cluster", "recover", "--yes", "--root", &root]);
+    succeeds(&cluster[1], &recover);
+    // A recovery that was interrupted before its last step can be repeated.
+    fs::create_dir(cluster[1].data().join("cluster")).unwrap();
+    succeeds(&cluster[1], &recover);
     cluster[1].restart();
     assert_eq!(user.body(&cluster[1].url("0xS:0x001:color"), &[]), "blue");
     let old = format!("cmtp://{}@{}/0xS:0x001:color", cluster.did, cluster[2].address);
