@@ -3,7 +3,6 @@
 use std::fs::{File, TryLockError};
 use std::io;
 
-use crate::storage::files::is_full;
 use crate::storage::journal::Journal;
 use crate::storage::journal::store::Items;
 
@@ -61,12 +60,7 @@ impl Journal {
 
     /// Frees the disk space of a segment's pieces whose keys were destroyed.
     pub(crate) fn compact(&self, first: u64) -> io::Result<()> {
-        let compacted = self.store.compact(first, &self.node).or_else(|error| {
-            // [JRN-20] Compaction itself needs free space.
-            let has_space = is_full(&error) && self.reserve.release_space();
-            if has_space { self.store.compact(first, &self.node) } else { Err(error) }
-        });
-        self.reserve.measure();
-        compacted
+        // [JRN-20] Compaction itself needs free space.
+        self.reserve.lend(|| self.store.compact(first, &self.node))
     }
 }

@@ -1,5 +1,5 @@
 //! The mover thread: moves finished WAL files to segments in the background, and prepares spare WAL
-//! files. When it has nothing else to do, it completes the catalog.
+//! files. When it has nothing else to do, it completes the catalog and the reserve.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +15,6 @@ use cmtp_spec::JournalMode;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::storage::files::is_full;
 use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::segment::{self, Segment};
 use crate::storage::journal::store::JournalStore;
@@ -57,8 +56,6 @@ impl Mover {
                         Err(RecvTimeoutError::Timeout) => continue,
                         task => task,
                     }
-                } else if queued.is_empty() {
-                    tasks.recv().map_err(|_writer_exited| RecvTimeoutError::Disconnected)
                 } else {
                     tasks.recv_timeout(RETRY_INTERVAL)
                 };
@@ -102,11 +99,9 @@ impl Mover {
     }
 
     fn try_move(&self, first: u64, is_awaited: bool) -> Result<(), ()> {
-        let moved = self.move_wal(first, is_awaited).or_else(|error| {
-            // [JRN-20] A caller is waiting to destroy keys in this file, so use the reserve.
-            let has_space = is_awaited && is_full(&error) && self.reserve.release_space();
-            if has_space { self.move_wal(first, is_awaited) } else { Err(error) }
-        });
+        let attempt = || self.move_wal(first, is_awaited);
+        // [JRN-20] A caller may be waiting to destroy keys in this file.
+        let moved = if is_awaited { self.reserve.lend(attempt) } else { attempt() };
         moved.map_err(|error| {
             tracing::warn!(%error, first, "cannot move a WAL file to a segment; will retry");
         })

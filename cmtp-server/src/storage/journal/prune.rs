@@ -7,7 +7,6 @@ use std::sync::Arc;
 use cmtp_codec::journal::{Base, Commit, Hidden, Record};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::storage::files::is_full;
 use crate::storage::journal::{Journal, base};
 
 impl Journal {
@@ -50,19 +49,16 @@ impl Journal {
     ) -> io::Result<()> {
         // An erasure must not miss the copy of a key.
         let mut has_strays = self.store.has_strays.lock();
-        let attempt = || {
-            base::finish(&self.dir, &self.base())?;
-            self.write_base(&span, kept, base.clone())
-        };
         *has_strays = true;
-        let pruned = attempt().or_else(|error| {
-            // [JRN-20] This is how a full disk gets space again.
-            let has_space = is_full(&error) && self.reserve.release_space();
-            if has_space { attempt() } else { Err(error) }
+        let finish = || base::finish(&self.dir, &self.base());
+        let mut finished = Ok(());
+        // [JRN-20] This is how a full disk gets space again.
+        let pruned = self.reserve.lend(|| {
+            let written = finish().and_then(|()| self.write_base(&span, kept, base.clone()));
+            finished = finish();
+            written
         });
-        let finished = base::finish(&self.dir, &self.base());
         *has_strays = finished.is_err();
-        self.reserve.measure();
         pruned.and(finished)
     }
 

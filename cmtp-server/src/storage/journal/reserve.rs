@@ -6,23 +6,27 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cmtp_base::files::sync_parent;
+use parking_lot::Mutex;
 
-use crate::storage::files::{allocate, private};
+use crate::storage::files::{allocate, is_full, private};
 use crate::storage::journal::wal::{Spare, UNFINISHED};
 
 /// Two preallocated files in the journal's directory.
 ///
 /// If the disk is full, one becomes the next WAL file. The other is deleted to make space for
-/// moving a WAL file whose keys must be destroyed. Both are recreated as soon as there is space.
+/// an erasure, a compaction or pruning. Both are recreated as soon as there is space.
 #[derive(Clone, Debug)]
 pub(crate) struct Reserve {
     dir: PathBuf,
     segment_bytes: u64,
     /// Free bytes outside the reserve, as last measured.
     free: Arc<AtomicU64>,
+    /// Held while the files are recreated, or their space is lent.
+    changing: Arc<Mutex<()>>,
+    is_lent: Arc<AtomicBool>,
 }
 
 /// Free and total space of a disk, in bytes and in inodes.
@@ -36,7 +40,8 @@ pub(crate) struct Disk {
 
 impl Reserve {
     pub(crate) fn new(dir: PathBuf, segment_bytes: u64) -> Self {
-        Self { dir, segment_bytes, free: Arc::default() }
+        let (free, changing, is_lent) = Default::default();
+        Self { dir, segment_bytes, free, changing, is_lent }
     }
 
     /// Returns the shared count of free bytes outside the reserve, as last measured.
@@ -65,6 +70,35 @@ impl Reserve {
 
     /// Recreates missing reserve files, as far as the disk has space.
     pub(crate) fn replenish(&self) {
+        // The holder of the lock does it too.
+        if let Some(_changing) = self.changing.try_lock() {
+            self.recreate();
+        }
+    }
+
+    /// [JRN-20] Runs `work`. If the disk is full, runs it again with the reserved space, and then takes that space back
+    /// before another program fills it.
+    pub(crate) fn lend(&self, mut work: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        let mut result = work();
+        if result.as_ref().is_err_and(is_full) {
+            let _changing = self.changing.lock();
+            self.is_lent.store(true, Ordering::SeqCst);
+            if fs::remove_file(self.dir.join(SPACE_FILE)).is_ok() {
+                result = work();
+            }
+            self.recreate();
+            self.is_lent.store(false, Ordering::SeqCst);
+        }
+        self.measure();
+        result
+    }
+
+    /// Returns whether the disk's free space belongs to the work of [`Self::lend`].
+    pub(crate) fn is_lent(&self) -> bool {
+        self.is_lent.load(Ordering::SeqCst)
+    }
+
+    fn recreate(&self) {
         // An existing file may be about to become the WAL, so leave it alone whatever its size.
         if !self.has(WAL_FILE, 0) {
             self.preallocate(WAL_FILE, (self.segment_bytes / WAL_SHARE).min(WAL_BYTES_MAX));
@@ -84,6 +118,10 @@ impl Reserve {
 
     /// Preallocates a file of `size` bytes. Returns whether that succeeded.
     fn preallocate(&self, name: &str, size: u64) -> bool {
+        // An allocation that fails still takes all free space for a moment.
+        if self.disk().is_some_and(|disk| disk.free < size) {
+            return false;
+        }
         let unfinished = self.dir.join("reserve").with_extension(UNFINISHED);
         let mut options = OpenOptions::new();
         let created = private(options.create(true).truncate(true).write(true))
@@ -102,11 +140,6 @@ impl Reserve {
     /// Opens the file that is reserved as the next WAL file.
     pub(crate) fn open_wal(&self) -> io::Result<Spare> {
         Spare::open(self.dir.join(WAL_FILE))
-    }
-
-    /// Frees the space reserved for moving a WAL file. Returns whether any was reserved.
-    pub(crate) fn release_space(&self) -> bool {
-        fs::remove_file(self.dir.join(SPACE_FILE)).is_ok()
     }
 }
 

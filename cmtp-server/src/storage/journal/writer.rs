@@ -309,8 +309,13 @@ impl Writer {
     /// Ensures that the current WAL file has space for a commit of `size` bytes.
     fn ensure_space(&mut self, size: usize, is_urgent: bool) -> io::Result<()> {
         // [JRN-20] The reserved WAL file accepts only urgent entries until it can grow to the
-        // normal size.
-        if !is_urgent && self.committer.wal.size() < self.segment_bytes {
+        // normal size. Other entries must not take the space that the reserve has lent either.
+        let is_small = self.committer.wal.size() < self.segment_bytes;
+        let needs_space = is_small || self.committer.wal.is_full_for(size);
+        if !is_urgent && needs_space && self.reserve.is_lent() {
+            return Err(Errno::NOSPC.into());
+        }
+        if !is_urgent && is_small {
             self.committer.wal.grow(self.segment_bytes)?;
         }
         if self.committer.wal.is_full_for(size) {

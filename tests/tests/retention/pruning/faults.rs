@@ -103,11 +103,16 @@ async fn pruning_works_on_a_full_disk() {
     scene.add_entries(1_000);
     scene.says("call ~0xS:echo -d last-echo");
     let end = scene.expire_at(4).await;
-    // The ballast would take a reserve that the sweep releases.
+    // The ballast would take the space of the reserve while the sweep uses that.
     scene.loses("last-echo").await;
+    // No WAL file is moved from here on.
+    let reserve = scene.journal().join("reserve-room.unfinished");
+    fs::remove_file(&reserve).unwrap();
+    until("an idle node replaces a lost reserve", async || reserve.exists()).await;
     let ballast = volume.fill();
     scene.at(8);
     scene.is_pruned_until(end).await;
+    until("the reserve is back for the next pruning", async || reserve.exists()).await;
     drop(ballast);
     until("the node serves", async || scene.says("get ~0x001:color") == "red").await;
     scene.is_sound_lately();
