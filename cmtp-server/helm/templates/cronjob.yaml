@@ -37,7 +37,14 @@ spec:
                 {{- with .Values.fleet.retireAfter }}
                 - --retire-after={{ . }}
                 {{- end }}
-              env: {{ $pod.extraEnv | default list | toJson }}
+              env:
+                {{- if not (contains "CMTPD_CREATE_UNTIL" (toJson $pod.extraEnv)) }}
+                - name: CMTPD_CREATE_UNTIL
+                  valueFrom: {configMapKeyRef: {name: {{ $name }}-installed, key: create-until}}
+                {{- end }}
+                {{- range $pod.extraEnv }}
+                - {{ . | toJson }}
+                {{- end }}
               volumeMounts:
                 - {name: config, mountPath: /etc/cmtpd, readOnly: true}
                 - {name: key, mountPath: /run/fleet, readOnly: true}

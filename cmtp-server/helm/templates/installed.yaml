@@ -1,6 +1,6 @@
-{{- /* The time after which a pod on an empty volume creates no new node. As a hook, it outlasts upgrades and rollbacks. */}}
+{{- /* The time after which a pod on an empty volume creates no new node or fleet. As a hook, it outlasts upgrades and rollbacks. */}}
 {{- $name := printf "%s-installed" (include "cmtpd.name" .) }}
-{{- if and (ne .Values.mode "fleet") (or .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace $name))) -}}
+{{- if or .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace $name)) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,6 +1,7 @@
 //! The private key of a fleet, and its file.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -28,6 +29,9 @@ pub struct FleetKey {
     pace: Pace,
     /// The file of an older release has no date.
     created: Option<Date>,
+    create_until: Option<Timestamp>,
+    /// The file beside the key that has the fleet's ID once the fleet has had a node.
+    start_file: PathBuf,
 }
 
 impl FleetKey {
@@ -74,7 +78,9 @@ impl FleetKey {
                 HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok()?;
             let link_secret =
                 keyed_hash(&hmac::Key::new(hmac::HMAC_SHA256, &seed), b"cmtpd/0 fleet links").0;
-            Some(Self { key: SigningKey::from_seed(&seed).ok()?, seed, link_secret, pace, created })
+            let key = SigningKey::from_seed(&seed).ok()?;
+            let start_file = path.with_added_extension("started");
+            Some(Self { key, seed, link_secret, pace, created, create_until: None, start_file })
         };
         parse().ok_or_else(|| {
             FleetError::KeyFile(format!("{}: not a file from `cmtpd fleet init`", path.display()))
@@ -84,6 +90,11 @@ impl FleetKey {
     /// Returns the fleet's ID.
     pub const fn id(&self) -> Pin {
         Pin::Fleet(self.key.public())
+    }
+
+    /// Sets the time after which this key certifies no first node.
+    pub const fn set_create_until(&mut self, time: Option<Timestamp>) {
+        self.create_until = time;
     }
 
     /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
@@ -100,16 +111,46 @@ impl FleetKey {
         self.pace
     }
 
-    /// [FLT-18] Fails if the key is so old that a roster without nodes is more likely lost than new.
+    /// [FLT-18] Fails if a roster without nodes was lost, or is more likely lost than new.
     pub(super) fn check_new(&self) -> Result<(), String> {
         let today = today();
+        let error = |doubt: &str, remedy: &str| {
+            Err(format!(
+                "the roster has no nodes, but {doubt}. After a lost bucket, start the nodes that have their \
+                 volumes. If there are none, {remedy}"
+            ))
+        };
+        if self.has_started() {
+            return error(
+                "the fleet has had some",
+                &format!("delete {}", self.start_file.display()),
+            );
+        }
+        if self.create_until.is_some_and(|time| time < Timestamp::now()) {
+            let remedy = "set a later time, or uninstall the Helm chart and install it again";
+            return error("--create-until has passed", remedy);
+        }
         match self.created.filter(|created| (today - *created).get_days() > NEW_DAYS) {
-            Some(created) => Err(format!(
-                "the roster has no nodes, but the fleet's key is from {created}. After a lost bucket, start \
-                 the nodes that have their volumes. If there are none, write `{CREATED} {today}` in the key's file"
-            )),
+            Some(created) => error(
+                &format!("the fleet's key is from {created}"),
+                &format!("write `{CREATED} {today}` in the key's file"),
+            ),
             None => Ok(()),
         }
+    }
+
+    /// [FLT-18] Records outside the bucket that the fleet has had a node.
+    pub(super) fn record_start(&self) {
+        if !self.has_started() {
+            // A Secret is read-only. Only the key's date and `create_until` protect such a fleet.
+            let _optional =
+                write_whole(&self.start_file, self.id().to_string().as_bytes(), Existing::Replace);
+        }
+    }
+
+    /// The file may be left from an earlier key with the same name.
+    fn has_started(&self) -> bool {
+        fs::read_to_string(&self.start_file).is_ok_and(|id| id == self.id().to_string())
     }
 
     /// [FLT-10] Returns the secret of the links to proofs.

@@ -114,6 +114,9 @@ impl Fleet {
             Ok(result)
         })?;
         let roster = self.roster()?;
+        if !roster.nodes.is_empty() {
+            key.record_start();
+        }
         let mut outcome = Outcome { problems, ..self.outcome(&roster)? };
         let pace = StandingOrder::read(&self.archive, &roster)?.silence;
         // [RET-6] One wrong clock must not destroy anything.

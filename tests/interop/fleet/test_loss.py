@@ -30,8 +30,13 @@ class Loss(Fleet):
         self.fleet("block", "api_key/ada")
         old.stop()
         self.empty()
+        past = "2000-01-01T00:00:00Z"
+        new = self.add_node().launch(CMTPD_CREATE_UNTIL=past)
+        self.wait_for_job("the fleet has had some")
+        # A job whose key is read-only has no such file.
+        (self.folder / "fleet.key.started").unlink()
+        self.assertIn("--create-until has passed", self.maintain("--create-until", past, code=1).stderr)
         self.date_key("2000-01-01")
-        new = self.add_node().launch()
         self.wait_for_job("the fleet's key is from 2000-01-01")
         self.assertFalse(new.health().startswith("ok"))
         self.certify(old.launch(), new)
@@ -40,6 +45,7 @@ class Loss(Fleet):
     def test_a_late_first_node_needs_a_new_date(self):
         # [FLT-18]
         self.date_key("2000-01-01")
+        (self.folder / "fleet.key.started").write_text("the ID of an earlier fleet")
         node = self.add_node().launch()
         self.wait_for_job("the roster has no nodes")
         self.date_key(re.search(r"`created (\S+)`", self.maintain(code=1).stderr)[1])

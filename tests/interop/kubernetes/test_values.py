@@ -72,6 +72,15 @@ class Values(unittest.TestCase):
                 self.assertIn(volume, pod["spec"]["volumes"])
                 self.assertIn(mount, container(pod)["volumeMounts"])
 
+    def test_the_job_starts_a_fleet_only_after_the_installation(self):
+        # [FLT-18]
+        [variable] = container(pods()["job"])["env"]
+        source = variable["valueFrom"]["configMapKeyRef"]
+        self.assertEqual(variable["name"], "CMTPD_CREATE_UNTIL")
+        self.assertIn(source["key"], render(FLEET)[f"ConfigMap/{source['name']}"]["data"])
+        fixed = [{"name": "CMTPD_CREATE_UNTIL", "value": "2000-01-01T00:00:00Z"}]
+        self.assertEqual(container(pods({"extraEnv": fixed})["job"])["env"], fixed)
+
     def test_each_kind_of_pod_mounts_the_secrets_but_only_the_job_has_the_key(self):
         for kind, pod in pods().items():
             with self.subTest(kind):

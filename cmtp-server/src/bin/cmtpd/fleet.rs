@@ -20,6 +20,7 @@ use serde_json::json;
 use crate::amounts;
 use crate::door::key_store::warn_of_faults;
 use crate::output::Output;
+use crate::serve::creation_time;
 use crate::terminal::{confirm, note};
 
 /// Run many nodes under one identity.
@@ -160,6 +161,12 @@ enum Command {
         // Five weeks outlast the time between two monthly peaks.
         #[arg(long, value_name = "DURATION|never", default_value = "35d", value_parser = stop_time)]
         retire_after: Duration,
+        /// Certify no first node after this time, such as 2027-01-31T12:00:00Z [default: seven days after `fleet init`]
+        ///
+        /// A lost bucket then does not pass for a new fleet, which would have no blocked users. This is needed
+        /// only if the job can't write to the directory of --key, where it records the fleet's start.
+        #[arg(long, value_name = "TIME", env = "CMTPD_CREATE_UNTIL")]
+        create_until: Option<String>,
         #[command(flatten)]
         signing: Signing,
         #[command(flatten)]
@@ -251,8 +258,9 @@ impl Fleet {
                 );
                 print_retirement(&fleet.retire(&key, &node, revoke)?, output)
             }
-            Command::Maintain { nodes, retire_after, signing, output } => {
-                let (fleet, key) = signing.open()?;
+            Command::Maintain { nodes, retire_after, create_until, signing, output } => {
+                let (fleet, mut key) = signing.open()?;
+                key.set_create_until(creation_time(&create_until)?);
                 let mut result = fleet.maintain(&key, &nodes)?;
                 match fleet.retire_stopped(&key, retire_after) {
                     Ok(done) => result.done.extend(done),

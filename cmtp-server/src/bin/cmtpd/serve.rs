@@ -133,7 +133,7 @@ pub(crate) struct Serve {
     new_identity: bool,
     /// Create no new node or cluster after this time, such as 2027-01-31T12:00:00Z [default: no limit]
     ///
-    /// A lost disk then does not give callers another DID. An empty data directory can still join its cluster.
+    /// A lost disk then does not give callers another DID. An empty data directory can still join its cluster or fleet.
     #[arg(long, value_name = "TIME", env = "CMTPD_CREATE_UNTIL")]
     create_until: Option<String>,
     /// Start a single node or a cluster even if its archive cannot be read.
@@ -164,6 +164,14 @@ pub(crate) struct Serve {
 pub(crate) fn socket_address(text: &str) -> Result<SocketAddr, &'static str> {
     let expected = "expected an IP address and a port, such as 127.0.0.1:4433, or 0.0.0.0:4433 for all interfaces";
     text.parse().map_err(|_no_address| expected)
+}
+
+/// Parses the value of `--create-until`.
+pub(crate) fn creation_time(flag: &Option<String>) -> anyhow::Result<Option<Timestamp>> {
+    let Some(time) = joining::given(flag) else { return Ok(None) };
+    let expected =
+        || format!("--create-until {time}: expected a time such as 2027-01-31T12:00:00Z");
+    time.parse().map(Some).with_context(expected)
 }
 
 /// Parses the value of `--api`.
@@ -198,10 +206,9 @@ impl Serve {
 
     /// Returns the reason why the data directory must not get a new node, if it has none.
     fn creation_error(&self, config: &Config) -> anyhow::Result<Option<String>> {
-        let Some(time) = joining::given(&self.create_until) else { return Ok(None) };
-        let time: Timestamp = time.parse().with_context(|| {
-            format!("--create-until {time}: expected a time such as 2027-01-31T12:00:00Z")
-        })?;
+        // A fleet's new node needs the maintenance job, which has the same option.
+        let time = creation_time(&self.create_until)?.filter(|_| config.fleet.is_none());
+        let Some(time) = time else { return Ok(None) };
         Ok((time < Timestamp::now() && !NodeKeys::is_in(&config.data)).then(|| {
             format!(
                 "{} has no node, and --create-until allowed a new one only until {time}; run `cmtpd restore`. \
