@@ -41,6 +41,11 @@ pub fn add_mcp(document: &mut Value, endpoint: &McpEndpoint) {
     document["api"]["mcp"] = json!(endpoint.as_str());
 }
 
+/// [INL-14] States the number of a fleet's revoked nodes in a listener's document.
+pub fn add_revoked(document: &mut Value, count: usize) {
+    document["revoked"] = json!(count);
+}
+
 /// Parses a document.
 ///
 /// # Errors
@@ -105,6 +110,11 @@ pub(super) fn api_in(document: &Value) -> Option<(ApiName, u64)> {
 /// Returns the endpoint of a listener's API, if that is an MCP route.
 pub(super) fn mcp_in(document: &Value) -> Option<McpEndpoint> {
     document["api"]["mcp"].as_str()?.parse().ok()
+}
+
+/// Returns the number of revoked nodes that a listener knows of.
+pub(super) fn revoked_in(document: &Value) -> u64 {
+    document["revoked"].as_u64().unwrap_or(0)
 }
 
 /// Room for a document with a hundred keys, in bytes.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::{ProxyUse, client_builder, text};
-use cmtp_codec::fleet::{Certificate, NodeState, Pin};
+use cmtp_codec::fleet::{Certificate, Pin, Roster};
 use cmtp_codec::http::{ApiName, McpEndpoint};
 use cmtp_codec::inline;
 use cmtp_codec::{KeyList, PublicKey, Verified};
@@ -124,7 +124,15 @@ impl HttpsNode {
         let pin = document::pin_in(&found).map_err(|cause| invalid(&cause))?;
         check_pin(&url, pin, &options)?;
         let home = options.home.as_ref();
-        let revoked = revoked_nodes(home, pin)?;
+        let mut revoked = revoked_nodes(home, pin)?;
+        // [INL-14] A revoked node could as well state no number, so a failure stops no call.
+        if document::revoked_in(&found) > revoked.len() as u64
+            && let Some((roster, text)) = fetch_roster(&client, &url, &token, pin).await
+        {
+            revoked.extend(roster.revoked());
+            // A home directory may be read-only.
+            let _optional = home.map(|it| known_rosters::advance(it, &roster, &text));
+        }
         let key_lists = KeyLists::new(home.map(KnownKeys::in_home), revoked, options.notify);
         let body_max = body_max.min(BODY_MAX);
         Ok(Self(Arc::new(Listener {
@@ -335,8 +343,24 @@ fn revoked_nodes(home: Option<&Home>, pin: Pin) -> Result<Vec<PublicKey>, HttpsE
         let file = known_rosters::roster_file(home, &fleet);
         HttpsError::Untrusted(format!("can't read the roster {}: {error}", file.display()))
     })?;
-    let nodes = roster.iter().flat_map(|it| &it.nodes);
-    Ok(nodes.filter(|it| it.state == NodeState::Revoked).map(|it| it.did).collect())
+    Ok(roster.iter().flat_map(|it| it.revoked()).collect())
+}
+
+/// Returns the listener's roster and its text, if the pinned fleet has signed it.
+async fn fetch_roster(
+    client: &Client,
+    url: &HttpsUrl,
+    token: &Token,
+    pin: Pin,
+) -> Option<(Verified<Roster>, Bytes)> {
+    let fleet = pin.fleet()?;
+    let mut url = url.with_path(inline::EVIDENCE_PATH, None);
+    url.0.query_pairs_mut().append_pair("args", r#"["roster"]"#);
+    let mut headers = HeaderMap::new();
+    token.add_to(&mut headers).ok()?;
+    let request = client.post(url.0).headers(headers).body(Bytes::new());
+    let text = exchange(request, limits::BODY_MAX, OPEN_TIMEOUT).await.ok()?.body;
+    Some((Roster::verify(&text).ok().filter(|it| it.fleet == fleet)?, text))
 }
 
 /// [INL-9] Compares the document's pin with the expected one, and stores it if the domain is new.

@@ -142,6 +142,11 @@ impl Roster {
         Ok(())
     }
 
+    /// Returns the root keys of the revoked nodes.
+    pub fn revoked(&self) -> impl Iterator<Item = PublicKey> {
+        self.nodes.iter().filter(|it| it.state == NodeState::Revoked).map(|it| it.did)
+    }
+
     /// [FLT-6] Returns whether this roster revokes `node`, and nothing proves that the message is older.
     pub fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {
         let Some(revoked) = self.find(node).filter(|it| it.state == NodeState::Revoked) else {

@@ -134,6 +134,12 @@ impl Membership {
         self.roster.borrow().clone()
     }
 
+    /// [INL-14] Returns the signed text of that roster, if it has a revoked node. Callers need no other.
+    pub(crate) fn revoking_roster(&self) -> Option<String> {
+        let known = self.known().filter(|it| it.roster.revoked().next().is_some())?;
+        Some(known.file.roster.clone())
+    }
+
     /// Returns the size of the node's checkpoint in that roster.
     pub(super) fn listed_size(&self) -> u64 {
         self.roster().and_then(|it| it.find(&self.own.did).map(RosterNode::size)).unwrap_or(0)

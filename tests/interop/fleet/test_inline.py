@@ -94,3 +94,18 @@ class InlineProofs(Fleet):
         self.audit()
         rejected = self.cmtp("call", f"http://localhost:{node.port}/v1/orders", "--token", self.ada, code=4)
         self.assertIn("its fleet has revoked", rejected.stderr)
+
+    def test_a_caller_learns_of_a_revocation_from_another_node(self):
+        # [INL-14] The stolen node can't read the roster, so it keeps serving.
+        stolen, other = self.start(2)
+        path = "/.cmtp/proof?args=%5B%22roster%22%5D"
+        self.assertEqual(send(other.port, path, self.ada, b"-").status, 404)
+        stolen.line.cut()
+        self.fleet("retire", stolen.name, "--revoke", "--yes")
+        forged = self.call(stolen.port, "forged")
+        until("the other node knows", lambda: json.loads(other.get("/.cmtp/did.json", None).body).get("revoked") == 1)
+        self.assertEqual(send(other.port, path, None, b"-").status, 401)
+        self.call(other.port, "real")
+        self.assertIn("has revoked the node", self.cmtp("verify", forged, "--pin", self.pin, code=5).stdout)
+        rejected = self.cmtp("call", f"http://localhost:{stolen.port}/v1/orders", "--token", self.ada, code=4)
+        self.assertIn("its fleet has revoked", rejected.stderr)

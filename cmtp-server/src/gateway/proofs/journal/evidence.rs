@@ -34,6 +34,9 @@ impl JournalProofs {
         if let Some((_, endpoint)) = endpoints.into_iter().find(|(api, _)| **api == self.api) {
             document::add_mcp(&mut body, endpoint);
         }
+        if let Some(roster) = current.node.fleet().and_then(|it| it.roster()) {
+            document::add_revoked(&mut body, roster.revoked().count());
+        }
         Ok(uncached("application/did+json", format!("{body:#}\n").into()))
     }
 
@@ -46,7 +49,7 @@ impl JournalProofs {
         }
     }
 
-    /// [INL-10] Responds to a request for a key list, an inclusion proof, a timestamp or an export.
+    /// [INL-10] Responds to a request for a key list, a roster, an inclusion proof, a timestamp or an export.
     pub(crate) async fn evidence(
         &self,
         request: Request,
@@ -68,6 +71,13 @@ impl JournalProofs {
             found.map(|it| it.1.into_owned()).ok_or_else(missing)
         };
         let args = parameter("args")?;
+        // [INL-14] Any node of a fleet responds.
+        if args == r#"["roster"]"# {
+            let roster = current.node.fleet().and_then(|it| it.revoking_roster());
+            let roster =
+                roster.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, NO_REVOCATION))?;
+            return Ok(uncached("application/octet-stream", roster.into()));
+        }
         if parameter("node")? != current.node.did().to_string() {
             return Err(Problem::new(StatusCode::CONFLICT, OTHER_NODE));
         }
@@ -101,4 +111,5 @@ fn not_allowed(methods: &'static str) -> Problem {
 
 /// Shorter than the time after which most proxies give up.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(50);
+const NO_REVOCATION: &str = "this node knows of no revoked node in a fleet";
 const OTHER_NODE: &str = "another node has signed that proof; try again on a new connection. A node that no longer runs adds no evidence";

@@ -27,7 +27,7 @@ pub(crate) struct TrustedNodes {
     /// lists that the node sent you.
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
-    /// The fleet's roster, which names its revoked nodes. The roster from your last audit applies too.
+    /// The fleet's roster, which names its revoked nodes. One that an audit or a call has stored applies too.
     #[arg(long, value_name = "FILE", requires = "pin")]
     roster: Option<String>,
     /// The content of `key_list`, which may be a pipe.
