@@ -28,6 +28,11 @@ pub struct CallTarget {
 }
 
 impl CallTarget {
+    /// Creates the target of a call that has no method and no query.
+    pub const fn new(fqmn: Fqmn, has_body: bool) -> Self {
+        Self { fqmn, fields: Vec::new(), is_api: false, is_bare: !has_body }
+    }
+
     /// Parses a target without its node or peer.
     ///
     /// For an API, `method` decides whether the call is a write. As in curl, the default is POST for a
@@ -93,7 +98,9 @@ impl CallTarget {
     /// Returns the condition that keeps a write without a body from removing a value of State, unless its method is
     /// DELETE. Other services ignore the condition.
     pub fn removal_guard(&self) -> Option<Field> {
-        let may_remove = self.is_bare && !self.is_api && self.fqmn.opcode() == Opcode::SW;
+        // State rejects a write with arguments.
+        let may_be_state = self.fqmn.opcode() == Opcode::SW && self.fqmn.args().is_none();
+        let may_remove = self.is_bare && !self.is_api && may_be_state;
         may_remove.then(|| Field::number(FieldIndex::IF_STATE_VERSION, 0))
     }
 

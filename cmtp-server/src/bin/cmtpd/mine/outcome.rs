@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use cmtp_client::{ChannelError, Request};
-use cmtp_codec::{Field, Fqmn};
+use cmtp_client::{CallTarget, ChannelError, Request};
+use cmtp_codec::Fqmn;
 use cmtp_spec::{FieldIndex, Opcode, Status, limits};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
@@ -170,12 +170,11 @@ impl Miner {
             return Ok(event);
         }
         // The write may be for a service that needs no body. State honors the condition.
-        let may_delete = target.opcode() == Opcode::SW && target.args().is_none() && body.is_none();
-        let is_guarded = may_delete && !self.sender.allows_deletes;
-        let mut request = Request::new(target).valid_for(REPLAY_WINDOW);
-        if is_guarded {
-            request = request.field(Field::number(FieldIndex::IF_STATE_VERSION, 0));
-        }
+        let target = CallTarget::new(target, body.is_some());
+        let guard = target.removal_guard().filter(|_| !self.sender.allows_deletes);
+        let is_guarded = guard.is_some();
+        let request = target.into_request().valid_for(REPLAY_WINDOW);
+        let request = guard.into_iter().fold(request, Request::field);
         let request = if let Some(body) = body { request.body(body) } else { request };
         let request = if is_late { request } else { request.repeatable(id) };
         let response = match self.sender.send(request, is_write).await {
