@@ -11,7 +11,7 @@ mod setbacks;
 mod view;
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cmtp_codec::Fqmn;
 use tokio::sync::{mpsc, oneshot};
@@ -114,6 +114,7 @@ struct QueuedWrite {
 impl Order {
     /// Starts the sequencer, which also keeps `setbacks` up to date.
     pub(crate) fn new(index: Arc<Index>, journal: &Arc<Journal>, setbacks: Arc<Setbacks>) -> Self {
+        setbacks.load(&index);
         let (queue, receiver) = mpsc::unbounded_channel();
         let task = tokio::spawn(decide(receiver, index, Arc::downgrade(journal), setbacks));
         Self { queue, _task: AbortOnDropHandle::new(task) }
@@ -166,12 +167,18 @@ async fn decide(
     // The clock may have been set back while the node was down.
     setbacks.record(index.next());
     let mut latest = 0;
+    let mut stored_at = Instant::now();
     loop {
         let next = timeout(CLOCK_CHECK_INTERVAL, queue.recv()).await;
         // No batch is in flight, so the index has every write that was dated by the earlier time.
         let now = clock::now();
         if now < std::mem::replace(&mut latest, now) {
             setbacks.record(index.next());
+        }
+        if stored_at.elapsed() >= CLOCK_CHECK_INTERVAL {
+            let last = journal.upgrade().map_or(0, |journal| journal.last_time());
+            setbacks.store(&index, clock::is_in_future(last));
+            stored_at = Instant::now();
         }
         let first = match next {
             Ok(Some(first)) => first,

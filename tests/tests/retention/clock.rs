@@ -73,6 +73,23 @@ async fn lock_taken_while_the_clock_was_ahead_expires_after_its_ttl() {
 }
 
 #[tokio::test]
+async fn a_restart_does_not_renew_a_value_written_while_the_clock_was_ahead() {
+    // [STT-4]
+    let mut scene = Scene::new("");
+    scene.at(1);
+    assert_eq!(scene.says("put ~0x001:lock ann --ttl 2"), "version 1");
+    scene.at(0);
+    until("the lock ends", async || scene.says("get ~0x001:lock") == "404").await;
+    // The node stores the lock's age twice a second.
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    for _ in 0..2 {
+        scene.stop();
+        scene.node.restart();
+        assert_eq!(scene.says("get ~0x001:lock"), "404");
+    }
+}
+
+#[tokio::test]
 async fn a_brief_jump_of_the_clock_destroys_nothing() {
     // [RET-6]
     let mut scene = Scene::new("age = \"7d\"\nclock-wait = \"1h\"");

@@ -75,7 +75,7 @@ impl Rows {
         }
         let ttl = Micros(expires).since(time);
         // A write that is not durable yet has no entry, and is new.
-        let has_run_out = version.entry != 0 && self.setbacks.age(version.entry) >= ttl;
+        let has_run_out = version.entry != 0 && self.setbacks.has_outlived(version.entry, ttl);
         if has_run_out {
             view.note_setback();
         }
