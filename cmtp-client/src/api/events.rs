@@ -12,6 +12,7 @@ use cmtp_spec::{FieldIndex, Status, Step};
 use data_encoding::BASE64;
 use jiff::Timestamp;
 use serde_json::Value;
+use uuid::Uuid;
 
 pub(crate) use crate::api::events::outage::Outage;
 use crate::api::events::position::{EventPosition, PREVIOUS};
@@ -155,10 +156,9 @@ impl Events {
     ///
     /// Report the outcome of each event with [`Group`](crate::Group).
     pub fn shared(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
-        let fields = vec![("group", group.to_owned()), ("at-once", at_once.to_string())];
         Self {
             kind: SubscriptionKind::Member,
-            fields,
+            fields: member_fields(group, at_once),
             ..Self::new(channel, target, Beginning::Now)
         }
     }
@@ -407,6 +407,12 @@ impl Event {
     pub const fn json(&self) -> &Value {
         &self.json
     }
+}
+
+/// [GRP-14] Returns the fields with which a new member joins its group, now and after each reconnect.
+pub(super) fn member_fields(group: &str, at_once: u16) -> Vec<(&'static str, String)> {
+    let id = Uuid::now_v7().to_string();
+    vec![("group", group.to_owned()), ("at-once", at_once.to_string()), ("member", id)]
 }
 
 /// Fails if the node's audit stream responded to a subscription to `target`.

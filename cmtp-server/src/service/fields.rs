@@ -94,7 +94,7 @@ pub(crate) fn values<'a>(origin: &'a Layer, name: &'a str) -> impl Iterator<Item
 pub(crate) const NOT_AN_API: &str =
     "the request has http-path, but its target is not routed to an API";
 /// The literal fields of chapters 27 and 29.
-const UNIQUE: [&str; 17] = [
+const UNIQUE: [&str; 18] = [
     AFTER,
     VERB,
     binding::EXPECTED_SERVICE,
@@ -106,6 +106,7 @@ const UNIQUE: [&str; 17] = [
     "include",
     "key",
     "limit",
+    "member",
     "notify",
     "previous",
     "reason",

@@ -120,6 +120,27 @@ async fn a_job_is_killed_before_a_silent_node_gives_its_event_away() {
 }
 
 #[tokio::test]
+async fn after_a_crash_a_group_waits_for_the_member_that_has_not_noticed() {
+    // [GRP-14]
+    let mut scene = Scene::new();
+    scene.says("pub", &["tea"]);
+    let old = Member::start(&scene, &["--run", LONG]);
+    let first = child(&scene).await;
+    // The member notices nothing, and its job continues.
+    signal(old.0.id(), "STOP");
+    scene.node.kill();
+    scene.node.restart();
+    let _new = Member::start(&scene, &["--run", LONG]);
+    let listed = || scene.says("group list", &[]);
+    until("the new member joins", async || listed().starts_with("billing")).await;
+    assert_eq!(scene.says("sub", &["--group", "stock", "--count", "1"]), "tea");
+    assert!(is_running(first) && !listed().contains("1 of them with members"), "{}", listed());
+    signal(old.0.id(), "CONT");
+    dies(first).await;
+    child(&scene).await;
+}
+
+#[tokio::test]
 async fn a_stop_signal_lets_jobs_finish_and_a_second_one_kills_them() {
     let scene = Scene::new();
     ["tea", "rice"].iter().for_each(|order| drop(scene.says("pub", &[order])));

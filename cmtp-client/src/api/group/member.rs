@@ -6,7 +6,7 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::events::{Event, EventsError, Outage, check_source};
+use crate::api::events::{Event, EventsError, Outage, check_source, member_fields};
 use crate::connection::Connection;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
@@ -37,7 +37,7 @@ use crate::message::request::Request;
 pub struct Member {
     channel: Channel,
     target: Fqmn,
-    fields: [(&'static str, String); 2],
+    fields: Vec<(&'static str, String)>,
     stream: Option<(Lines, SilenceTimer)>,
     join_at: Instant,
     outage: Outage,
@@ -65,11 +65,10 @@ struct SilenceTimer {
 
 impl Member {
     pub(super) fn new(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
-        let fields = [("group", group.to_owned()), ("at-once", at_once.to_string())];
         Self {
             channel,
             target,
-            fields,
+            fields: member_fields(group, at_once),
             stream: None,
             join_at: Instant::now(),
             outage: Outage::new(),

@@ -57,6 +57,14 @@ impl Channels {
         Self { groups: Groups::new(store.clone()), store, feeds }
     }
 
+    /// Pauses the groups of the members whose streams are among the `unfinished` messages of a start.
+    pub(crate) fn await_members(&self, unfinished: &[Vec<u64>]) {
+        let journal = self.store.journal();
+        for first in unfinished.iter().filter_map(|it| journal.piece(*it.first()?).ok()) {
+            self.groups.await_member(&first);
+        }
+    }
+
     fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         if call.args().is_some() {
             let detail = "an event is the body of its request; send it with --data";

@@ -17,6 +17,8 @@ mod replay;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use cmtp_codec::journal::{Record, read_links};
+use cmtp_spec::Opcode;
 use futures::stream;
 use serde_json::json;
 
@@ -33,8 +35,8 @@ use crate::builtin::events::lines::Event;
 use crate::builtin::events::start_point::FROM;
 use crate::builtin::events::store::EventStore;
 use crate::refusal::Refusal;
-use crate::service::fields::{VERB, number, text};
-use crate::service::order::{key, unreadable};
+use crate::service::fields::{GROUP, VERB, number, text};
+use crate::service::order::{key, unreadable, written_target};
 use crate::service::{Call, Reply};
 use crate::share::pool::{Account, Portion};
 
@@ -48,6 +50,17 @@ pub(super) struct Groups {
 impl Groups {
     pub(super) fn new(store: EventStore) -> Self {
         Self { store, registry: Registry::default() }
+    }
+
+    /// [GRP-14] Pauses a group if `first` began the stream of one of its members.
+    pub(super) fn await_member(&self, first: &Record) -> Option<()> {
+        let entry = Some(&first.entry).filter(|entry| entry.opcode == Opcode::E)?;
+        let links = read_links(first.hidden.content(&entry.seal)?, 0).ok()?;
+        let origin = links.first()?.layer().filter(|it| text(it, VERB) == Ok(None))?;
+        let channel = key(&written_target(origin)?);
+        let group = GroupId::new(self.store.rows(), &channel, text(origin, GROUP).ok()??);
+        self.registry.add_absent(&group, text(origin, MEMBER).ok()?);
+        Some(())
     }
 
     /// Serves a read that names a group.
@@ -80,6 +93,9 @@ impl Groups {
             usize::try_from(concurrency).ok().filter(|it| (1..=MAX_IN_FLIGHT).contains(it));
         let detail = || format!("at-once must be a number from 1 to {MAX_IN_FLIGHT}");
         let concurrency = concurrency.ok_or_else(|| Refusal::bad_request(detail()))?;
+        if text(call.origin, MEMBER)?.is_some_and(|id| self.registry.remove_absent(&group, id)) {
+            self.store.changed(&group.channel);
+        }
         let member = Member::join(self, group, concurrency, budget.account());
         Ok(Reply::lines(
             self.store.lines().send(stream::try_unfold(member, Member::events), budget),
@@ -149,3 +165,5 @@ impl ReadAhead {
 const MAX_IN_FLIGHT: usize = 1000;
 /// Origin field with the number of events that a member accepts at a time.
 const AT_ONCE: &str = "at-once";
+/// Origin field with the ID that a member sends each time that it joins.
+const MEMBER: &str = "member";

@@ -30,7 +30,6 @@ pub(super) struct Member {
 }
 
 /// The result of one poll of the queue.
-#[derive(Default)]
 struct Polled {
     events: Vec<Event>,
     /// Time until the next poll, even if nothing changes.
@@ -74,8 +73,9 @@ impl Member {
     async fn poll(&self) -> Result<Polled, Refusal> {
         let mut queue = self.queue.lock().await;
         let free = self.claims(|claims| claims.free(self.membership));
-        let mut polled = Polled::default();
-        if free == 0 {
+        let pause = self.groups.registry.pause(&self.group);
+        let mut polled = Polled { events: Vec::new(), retry_in: pause };
+        if free == 0 || pause.is_some() {
             return Ok(polled);
         }
         let (channel, index) = (&self.group.channel, self.groups.store.rows().index());

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
+use cmtp_spec::limits;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -24,6 +26,10 @@ struct RegistryState {
     /// [GRP-8] Groups whose last member has left, perhaps because an event killed it.
     idle: Cache<Digest, Claims, ByLostEvents>,
     budget: Budget,
+    /// The IDs of each group's members that a crash has cut off, and that have not joined again.
+    absent: BTreeMap<Digest, Vec<Option<String>>>,
+    /// The time by which those members have noticed the crash.
+    noticed_by: Instant,
 }
 
 /// A group that has members.
@@ -39,7 +45,7 @@ struct ByLostEvents;
 
 impl Registry {
     pub(super) fn join(&self, group: &GroupId, concurrency: usize) -> (Membership, SharedQueue) {
-        let RegistryState { active, idle, budget } = &mut *self.0.lock();
+        let RegistryState { active, idle, budget, .. } = &mut *self.0.lock();
         let active = active.entry(group.hash).or_insert_with(|| Active {
             id: group.clone(),
             members: 0,
@@ -61,6 +67,27 @@ impl Registry {
         {
             registry.idle.insert(group.hash, active.claims.into_idle());
         }
+    }
+
+    /// Records a member that may still process events which it got before the node started.
+    pub(super) fn add_absent(&self, group: &GroupId, id: Option<&str>) {
+        let mut registry = self.0.lock();
+        registry.absent.entry(group.hash).or_default().push(id.map(str::to_owned));
+        registry.noticed_by = Instant::now() + Duration::from_secs(limits::IDLE_TIMEOUT);
+    }
+
+    /// Records that the member with this ID is back. Returns whether its group was waiting for it.
+    pub(super) fn remove_absent(&self, group: &GroupId, id: &str) -> bool {
+        let mut registry = self.0.lock();
+        let Some(absent) = registry.absent.get_mut(&group.hash) else { return false };
+        absent.extract_if(.., |it| it.as_deref() == Some(id)).count() > 0
+    }
+
+    /// [GRP-14] Returns the longest time for which a group still waits for absent members.
+    pub(super) fn pause(&self, group: &GroupId) -> Option<Duration> {
+        let registry = self.0.lock();
+        registry.absent.get(&group.hash).filter(|absent| !absent.is_empty())?;
+        registry.noticed_by.checked_duration_since(Instant::now())
     }
 
     /// Calls `access` with a group's claims, which are empty if the node has none.
@@ -94,6 +121,8 @@ impl Default for Registry {
             active: BTreeMap::new(),
             idle,
             budget: Budget::new(),
+            absent: BTreeMap::new(),
+            noticed_by: Instant::now(),
         })))
     }
 }
