@@ -103,6 +103,14 @@ impl Entry {
             || self.flags.0 & EntryFlags::CLAIMS_ID.0 != 0
     }
 
+    /// [LOG-33] Returns the floor of a restore: all later versions and event numbers are above it.
+    ///
+    /// Returns `None` for other entries, and for the restores of older nodes.
+    pub fn floor(&self) -> Option<u64> {
+        let floor = u64::from_be_bytes(*self.message_id.last_chunk()?);
+        (self.entry_type == EntryType::OPENED && floor > 0).then_some(floor)
+    }
+
     /// Returns the RFC 6962 leaf hash.
     pub fn leaf(&self) -> Digest {
         merkle::leaf(&self.to_bytes())

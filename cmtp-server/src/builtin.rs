@@ -8,6 +8,7 @@ pub(crate) mod consensus;
 pub(crate) mod contracts;
 pub(crate) mod events;
 pub(crate) mod evidence;
+pub(crate) mod floors;
 pub(crate) mod looks;
 pub(crate) mod names;
 pub(crate) mod operator;

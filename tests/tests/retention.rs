@@ -369,6 +369,24 @@ async fn excess_versions_expire_after_the_retry_window() {
 }
 
 #[tokio::test]
+async fn the_numbers_that_a_restore_skips_do_not_count_as_versions() {
+    // [LOG-33]
+    let mut scene = Scene::new("versions = 2");
+    (1..=2).for_each(|it| drop(scene.says(&format!("put ~0x001:key value-{it}"))));
+    let backup = scene.home.file("backup");
+    scene.cmtpd(&format!("backup {}", backup.display()));
+    scene.stop();
+    fs::copy(scene.node.data().join("cmtpd.toml"), backup.join("cmtpd.toml")).unwrap();
+    fs::remove_dir_all(scene.node.data()).unwrap();
+    cmtp_tests::copy(&backup, scene.node.data());
+    scene.node.restart();
+    scene.says("put ~0x001:key value-3");
+    scene.at(3);
+    scene.loses("value-1").await;
+    assert!(matches!(scene.versions("key")[..], [4..=u64::MAX, 2]), "{:?}", scene.versions("key"));
+}
+
+#[tokio::test]
 async fn crash_after_the_note_is_recovered_and_key_loss_without_a_note_is_detected() {
     // [RET-1] [RET-5]
     let mut scene = Scene::new("age = \"2h\"");

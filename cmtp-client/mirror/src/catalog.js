@@ -9,7 +9,7 @@ import { Exit, Fatal } from "./failure.js";
  * @typedef {object} CoreName
  * @property {"channel" | "state"} type
  * @property {string} name The channel or the prefix.
- * @property {number} log A restored node reuses event numbers and versions, so each log has its own cores.
+ * @property {number} log A restored node may lack events and versions, so each log has its own cores.
  */
 
 /**

@@ -1,4 +1,4 @@
-// The copy of a channel in a Hypercore. Block n is event n + 1, so the core's length is the position.
+// The copy of a channel in a Hypercore. Block n is event n + 1, until a restore makes the numbers jump.
 
 import { BLOCK_MAX } from "./catalog.js";
 import { Cmtp } from "./cmtp.js";
@@ -11,15 +11,21 @@ import { report } from "./failure.js";
  * @param {{ url: string, name: string, core: Hypercore, signal: AbortSignal }} channel
  */
 export async function followChannel({ url, name, core, signal }) {
-  const args = ["sub", `${url}/0xE:${name}`, "--from", String(core.length + 1), "--json", "--login"];
+  // The numbers that restores have skipped.
+  let skipped = core.length > 0 ? sequenceOf(await core.get(core.length - 1)) - core.length : 0;
+  const args = ["sub", `${url}/0xE:${name}`, "--from", String(skipped + core.length + 1), "--json", "--login"];
   for await (const lines of new Cmtp(args, { signal }).lines()) {
     /** @type {Buffer[]} */
     const blocks = [];
-    const next = () => core.length + blocks.length + 1;
+    const next = () => skipped + core.length + blocks.length + 1;
     for (const line of lines) {
-      /** @type {{ sequence: number }} */
-      const { sequence } = JSON.parse(line);
+      /** @type {{ sequence: number, previous?: number }} */
+      const { sequence, previous } = JSON.parse(line);
       if (!(sequence >= next())) throw new Error(`expected event ${next()}, but got ${sequence}`);
+      if (previous !== undefined) {
+        if (previous >= next()) report(`channel ${name}: events ${next()} to ${previous} expired unread`);
+        skipped += sequence - next();
+      }
       if (sequence - next() > EXPIRED_MAX) {
         await core.append(blocks.splice(0));
         throw new Error(`more than ${EXPIRED_MAX} events before ${sequence} expired unread; remove --channel ${name}`);
@@ -35,6 +41,33 @@ export async function followChannel({ url, name, core, signal }) {
     }
     await core.append(blocks);
   }
+}
+
+/**
+ * Returns the block of an event, or null if the core has none.
+ * @param {Hypercore} core
+ * @param {number} sequence
+ * @param {{ timeout: number }} wait
+ */
+export async function findEvent(core, sequence, wait) {
+  // Without a restore, the first guess is right.
+  let end = Math.min(sequence, core.length);
+  for (let start = 0, index = end - 1; start < end; index = Math.floor((start + end) / 2)) {
+    const block = await core.get(index, wait);
+    const found = sequenceOf(block);
+    if (found === sequence) return block;
+    if (found < sequence) start = index + 1;
+    else end = index;
+  }
+  return null;
+}
+
+/**
+ * @param {Buffer} block
+ * @returns {number}
+ */
+function sequenceOf(block) {
+  return JSON.parse(block.toString()).sequence;
 }
 
 /** Bounds the memory for a long run of expired events. */

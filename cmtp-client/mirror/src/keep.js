@@ -6,6 +6,7 @@ import Hyperbee from "hyperbee";
 import Hyperdrive from "hyperdrive";
 
 import { readCatalog } from "./catalog.js";
+import { findEvent } from "./channel.js";
 import { retry } from "./failure.js";
 import { fileServer } from "./http.js";
 import { joinPeers, listen } from "./network.js";
@@ -83,7 +84,7 @@ class Replica {
     const event = /^\/channel\/(.+)\/([1-9]\d*)$/s.exec(decoded);
     if (event) {
       const { core } = this.#find("channel", (name) => name === event[1]) ?? {};
-      return core && Number(event[2]) <= core.length ? core.get(Number(event[2]) - 1, WAIT) : null;
+      return core ? findEvent(core, Number(event[2]), WAIT) : null;
     }
     return /^(\/\w[\w.-]*)+$/.test(path) ? this.#at(this.#complete, (drive) => drive.get(path, WAIT)) : null;
   }

@@ -309,7 +309,15 @@ test("a restored node's second log is followed, with new cores", async (t) => {
   assert((await values.get("0xS:0x001:color")).includes("lost"));
   assert.equal(events.length, 5);
 
+  // The numbers jump, and the blocks do not.
+  await world.publish("notices", 2);
+  await world.until(() => newEvents.length === 4);
   const keeper = await world.keep(mirror.key, "keeper", ["--peer", mirror.listen]);
+  for (const block of await blocksOf(newEvents)) {
+    const path = `/channel/notices/${JSON.parse(block).sequence}`;
+    assert.equal(String(await world.until(() => get(keeper, path))), String(block));
+  }
+  assert.equal(await get(keeper, "/channel/notices/3"), null);
   assert((await world.until(() => get(keeper, "/state/0xS:0x001:color"))).includes("in the backup"));
   for (const { log } of [first, second]) {
     fs.writeFileSync(world.path("key-list"), await get(keeper, `/log/${log}/key-list`));

@@ -105,8 +105,8 @@ pub enum EventsError {
     /// The position is not in the node's history (412), usually because the node was restored from
     /// a backup.
     ///
-    /// Some events that were received may no longer exist, and their numbers are reused. Rebuild
-    /// what was derived from them, and follow again from a time or from the start.
+    /// Some events that were received may no longer exist. Rebuild what was
+    /// derived from them, and follow again from a time or from the start.
     #[error("{}", .0.detail().unwrap_or("this position is not in the node's history"))]
     Diverged(Box<Ending>),
     /// A [`Watch`](crate::Watch) could not read a key.
@@ -142,8 +142,8 @@ impl Events {
     /// Resumes a subscription after an earlier event, given its [`Event::sequence`] and
     /// [`Event::time`].
     ///
-    /// Store both with the result of each event. With the time, the node detects that a restore has
-    /// given the number to another event. Without it, the node only checks that the number exists.
+    /// Store both with the result of each event. With the time, the node also detects a disk snapshot
+    /// that was put back without a restore. Without it, the node only checks that the number exists.
     pub fn resume(channel: Channel, target: Fqmn, sequence: u64, time: Option<SystemTime>) -> Self {
         let from = Beginning::Event(sequence.saturating_add(1));
         Self {
@@ -289,9 +289,10 @@ impl Events {
             let skipped = if ForwardedTarget::is_opcode(self.target.opcode()) { 2 } else { 0 };
             let is_feed =
                 matches!(self.target.elements().nth(skipped + 1), Some(Element::Opcode(_)));
-            // [EVT-1] [RET-4] Only retention leaves a gap in the numbers of a channel.
+            // [EVT-1] [RET-4] The missing numbers up to the previous event have expired.
             if let (Beginning::Event(next), false) = (self.from, is_feed) {
-                let gap = next.max(1)..=event.sequence.saturating_sub(1);
+                let previous = event.json[PREVIOUS].as_u64();
+                let gap = next.max(1)..=previous.unwrap_or(event.sequence.saturating_sub(1));
                 event.expired_before = Some(gap).filter(|gap| !gap.is_empty());
             }
             self.previous = Some(EventPosition::new(event.sequence, event.time()));
@@ -360,8 +361,8 @@ impl Event {
         Ok(Self { sequence, json, expired_before: None })
     }
 
-    /// Returns the sequence number. A channel's numbers have no gaps. A change has the number of
-    /// its journal entry.
+    /// Returns the sequence number. A channel's numbers are consecutive, and a change has the number
+    /// of its journal entry. After a restore, both jump above all numbers that were lost.
     pub const fn sequence(&self) -> u64 {
         self.sequence
     }

@@ -24,6 +24,8 @@ pub(crate) struct WriteChecker {
     keys: StateModel,
     names: RegistrarModel,
     channels: Table<u64>,
+    /// [LOG-33] The floor of the last restore.
+    floor: u64,
     /// The index after the last commit.
     next: u64,
 }
@@ -54,6 +56,10 @@ impl WriteChecker {
         let mut is_contract_call = false;
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             let entry = &piece.entry;
+            if let Some(floor) = entry.floor() {
+                self.floor = floor;
+                self.keys.floor = floor;
+            }
             let is_done =
                 entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
             let is_rejected = matches!(entry.status, Status::NOT_FOUND | Status::VERSION_CONFLICT);
@@ -122,7 +128,7 @@ impl WriteChecker {
         };
         let last = self.channels.get(key(&write.target));
         self.channels.set(key(&write.target), sequence);
-        let next = last.ok_or(UncheckedReason::AfterGap)?.saturating_add(1);
+        let next = last.ok_or(UncheckedReason::AfterGap)?.max(self.floor).saturating_add(1);
         Ok(Comparison { recorded: format!("event {sequence}"), decided: format!("event {next}") })
     }
 }

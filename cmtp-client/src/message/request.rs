@@ -292,7 +292,7 @@ pub struct PreparedRequest {
     pub(crate) audience: PublicKey,
     pub(crate) sent_before: bool,
     pub(crate) attempts: Attempts,
-    /// Whether it refers to events by their numbers, which a restored node reuses.
+    /// Whether it refers to events by their numbers, which an older node reuses after a restore.
     pub(crate) names_events: bool,
     /// Set for a duplex call.
     pub(crate) input: Option<Arc<InputReceiver>>,

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 mod changes;
 pub(crate) mod channels;
+mod gaps;
 pub(crate) mod groups;
 mod implied;
 pub(crate) mod jetstream;

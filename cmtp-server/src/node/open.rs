@@ -19,6 +19,7 @@ use crate::builtin::events::channels::Channels;
 use crate::builtin::events::jetstream::AuditStream;
 use crate::builtin::evidence::erase::Eraser;
 use crate::builtin::evidence::log::LogService;
+use crate::builtin::floors::Floors;
 use crate::builtin::names::Registrar;
 use crate::builtin::operator::OperatorService;
 use crate::builtin::sessions::SessionService;
@@ -125,7 +126,7 @@ impl Node {
         let report = found.report().clone();
         let journal = Arc::new(Journal::start(&journal, Arc::clone(&keys), found)?);
         let pauses_writes = backup::promises_pause(&config.data);
-        let (log, followed) = open_log(config, &keys, &journal, &notes).await?;
+        let (log, followed) = open_log(config, &keys, &journal, &index, &notes).await?;
         let log = Arc::new(log);
         let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
         let foundation = Foundation {
@@ -351,6 +352,7 @@ async fn open_log(
     config: &Config,
     keys: &Arc<NodeKeys>,
     journal: &Journal,
+    index: &Index,
     notes: &NodeNotes,
 ) -> Result<(TransparencyLog, Option<u64>), NodeError> {
     let number = journal.log_number();
@@ -390,7 +392,8 @@ async fn open_log(
             "these API keys of the backup work; check for ones that you have removed since"
         );
     }
-    let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
+    let mut opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
+    opened.message_id = Floors::next_id(index).map_err(RebuildError::from)?;
     // [LOG-19] The key list follows in the same commit. In the old log, it would take the index of a
     // lost entry.
     missing.insert(usize::from(!notes.opened), opened);

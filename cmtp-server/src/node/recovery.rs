@@ -13,6 +13,7 @@ use cmtp_spec::{EntryType, Opcode};
 use crate::access::sessions::{self, Grants, Unreadable};
 use crate::access::{key_history, peers};
 use crate::builtin::events::{channels, groups};
+use crate::builtin::floors::Floors;
 use crate::builtin::{contracts, names, state};
 use crate::node::lost_entries::{FailOn, LostEntries};
 use crate::node_keys::NodeKeys;
@@ -32,6 +33,7 @@ pub(crate) fn derive_rows(index: &Index, at: u64, piece: &Record) -> io::Result<
     rows.extend(unfinished::rows(index, at, piece)?);
     rows.extend(sessions::rows(at, piece));
     rows.extend(NodeNotes::row(piece));
+    rows.extend(Floors::row(piece));
     rows.extend(key_history::rows(piece));
     rows.extend(task_creators::row(piece));
     rows.extend(peers::rows::rows(index, piece)?);

@@ -6,7 +6,8 @@ use std::path::Path;
 use cmtp_client::{Beginning, Events, EventsError, State};
 use cmtp_codec::Fqmn;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, copy};
+use cmtp_tests::{Home, Node, OutputExt, copy};
+use serde_json::{Value, json};
 
 use super::program::Program;
 use super::{ALL, follow, write};
@@ -101,4 +102,93 @@ fn sub_and_watch_exit_and_name_the_restore() {
         );
     }
     assert_eq!(start("sub ~orders --from 1").line(), "kept");
+}
+
+#[test]
+fn a_restore_reuses_no_number() {
+    // [LOG-33] [EVT-1] [EVT-7] [AUD-14]
+    let mut node = Node::start("");
+    let home = Home::new();
+    let token = node.grant(&home.did, &ALL);
+    let url = node.url("");
+    let run = |line: &str| home.cmtp(line.replace('~', &url).split(' ').chain(["--token", &token]));
+    let says = |line: &str| {
+        let output = run(line);
+        assert!(output.status.success() && !output.err().contains("expired"), "{line}: {output:?}");
+        output.out().trim().to_owned()
+    };
+    let json = |line: &str| serde_json::from_str::<Value>(&says(line)).unwrap();
+    let number = |line: &str| says(line).rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    // Returns the numbers of an event, a version and a change.
+    let write = |value: &str| {
+        let event = number(&format!("pub ~orders {value}"));
+        let version = number(&format!("put ~0x001:{value} x"));
+        let change = json(&format!("sub ~0xE:0xS:0x001:{value} --from 1 --count 1 --json"));
+        [event, version, change["sequence"].as_u64().unwrap()]
+    };
+    write("kept");
+    let backup = home.file("backup");
+    assert!(node.cmtpd(&["backup", backup.to_str().unwrap()]).status.success());
+    let mut used = vec![write("lost")];
+    // The second restore knows nothing of the first.
+    for value in ["lost", "new"] {
+        copy(&backup, &home.file("copy"));
+        restore(&mut node, &home.file("copy"));
+        let numbers = write(value);
+        let is_higher = |(new, old): (u64, u64)| old < new && new < 1 << 53;
+        assert!(
+            numbers.into_iter().zip(used[used.len() - 1]).all(is_higher),
+            "{numbers:?} {used:?}"
+        );
+        used.push(numbers);
+    }
+    let [event, ..] = used.pop().unwrap();
+    assert_eq!(number("pub ~orders newer"), event + 1);
+    for [event, version, change] in used {
+        for line in [
+            format!("sub ~orders --count 1 --from {}", event + 1),
+            format!("sub ~0xE:0xS:0x001 --count 1 --from {}", change + 1),
+            format!("put ~0x001:new y --if-version {version}"),
+        ] {
+            assert!(run(&line).err().contains("412"), "{line}");
+        }
+    }
+    says("put ~0x001:kept y --if-version 1");
+    for (from, events) in [
+        ("1", "kept\nnew\nnewer"),
+        ("1h", "kept\nnew\nnewer"),
+        ("2", "new\nnewer"),
+        (&(event - 20).to_string(), "new\nnewer"),
+        (&event.to_string(), "new\nnewer"),
+    ] {
+        let count = events.lines().count();
+        assert_eq!(says(&format!("sub ~orders --from {from} --count {count}")), events);
+    }
+
+    // A group passes the gap, here with the first event unfinished.
+    let job = "--run=[\t$CMTP_EVENT\t!=\t1\t]";
+    says(&format!("sub ~orders --group billing {job} --concurrency 3 --count 2"));
+    let left = || json("group list ~orders --json")["groups"][0]["left"].clone();
+    assert_eq!(left(), json!(2));
+    node.stop();
+    fs::remove_file(node.data().join("index")).unwrap();
+    node.restart();
+    assert_eq!(left(), json!(2));
+    says("group seek ~orders billing 1");
+    assert_eq!(left(), json!(3));
+    assert_eq!(says("sub ~orders --group billing --count 3"), "kept\nnew\nnewer");
+    assert_eq!(left(), json!(0));
+
+    node.stop();
+    let data = node.data().to_str().unwrap();
+    let audit = home.cmtp(["audit", "verify", data, "--json", "--decide", "--pin", &node.did]);
+    assert!(audit.out().contains("restore") && !audit.out().contains("other-write"), "{audit:?}");
+
+    // Erased events keep their numbers on both sides of the gap.
+    node.restart();
+    node.cmtpd(&["erase", "--forget", "--of", "0xE:orders", "--yes"]).succeeded();
+    let lines = says("sub ~orders --from 1 --count 3 --json");
+    let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let erased = lines.filter(|line| line["erased"] == true).map(|line| line["sequence"].clone());
+    assert_eq!(erased.collect::<Vec<_>>(), [1, event, event + 1]);
 }

@@ -212,7 +212,14 @@ impl Scene {
     fn written(&self, address: &str) -> String {
         let rows: Vec<Value> =
             serde_json::from_str(&self.ask("list", address, &["--json"])).unwrap();
-        let versions = |row: &Value| usize::try_from(row["version"].as_u64().unwrap()).unwrap();
+        // Versions jump at a restore, so only the history shows their number.
+        let versions = |row: &Value| {
+            if row["version"] == 1 {
+                return 1;
+            }
+            let history = self.ask("history", row["target"].as_str().unwrap(), &["--json"]);
+            serde_json::from_str::<Vec<Value>>(&history).unwrap().len()
+        };
         rows.iter().map(|row| row["target"].to_string().repeat(versions(row))).collect()
     }
 

@@ -119,7 +119,7 @@ class Update:
 
 
 class Position(NamedTuple):
-    """An event's number and time. A node that was restored from a backup reuses numbers.
+    """An event's number and time. A node that starts from a disk snapshot reuses numbers.
 
     Store it as `str(position)`, which `subscribe` accepts as `start`.
     """

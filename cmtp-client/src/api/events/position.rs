@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-/// An event's number and time. A restored node reuses numbers, but not both together.
+/// An event's number and time. A node on a disk snapshot reuses numbers, but not both together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EventPosition {
     pub(super) sequence: u64,

@@ -15,6 +15,8 @@ pub(super) struct StateModel {
     table: Table<Key>,
     /// Whether the node has honoured a `ttl`. The first release ignored that field.
     knows_ttl: bool,
+    /// [LOG-33] The floor of the last restore.
+    pub(super) floor: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,7 +105,7 @@ impl StateModel {
                 }
             }
         }
-        let decided = before.map(|before| next_versions(&changes, &before, now));
+        let decided = before.map(|before| next_versions(&changes, &before, now, self.floor));
         for (change, &version) in changes.iter().zip(&made) {
             let lasts = Micros::from_seconds(change.ttl.unwrap_or(u64::MAX)).0;
             let until = if change.delete { 0 } else { now.saturating_add(lasts) };
@@ -130,7 +132,7 @@ impl StateModel {
         }
         Ok(Comparison {
             recorded: REFUSED.to_owned(),
-            decided: next_versions(changes, &before, now),
+            decided: next_versions(changes, &before, now, self.floor),
         })
     }
 
@@ -141,11 +143,11 @@ impl StateModel {
 
 impl Change {
     /// [STT-2] Returns the version that it creates, or `None` if it must be rejected.
-    fn next(&self, key: Key, now: u64) -> Option<u64> {
+    fn next(&self, key: Key, now: u64, floor: u64) -> Option<u64> {
         let has_value = now < key.until;
         let is_met =
             self.if_state_version.is_none_or(|it| it == key.version || it == 0 && !has_value);
-        (is_met && (has_value || !self.delete)).then_some(key.version.saturating_add(1))
+        (is_met && (has_value || !self.delete)).then_some(key.version.max(floor).saturating_add(1))
     }
 }
 
@@ -179,8 +181,8 @@ fn batch_versions(serve: &Layer) -> Option<Vec<u64>> {
     done["keys"].as_array()?.iter().map(|key| key["version"].as_u64()).collect()
 }
 
-fn next_versions(changes: &[Change], before: &[Key], now: u64) -> String {
-    let next = changes.iter().zip(before).map(|(change, key)| change.next(*key, now));
+fn next_versions(changes: &[Change], before: &[Key], now: u64, floor: u64) -> String {
+    let next = changes.iter().zip(before).map(|(change, key)| change.next(*key, now, floor));
     next.collect::<Option<Vec<_>>>().map_or_else(|| REFUSED.to_owned(), |next| versions(&next))
 }
 

@@ -200,5 +200,5 @@ impl From<anyhow::Error> for Stopped {
     }
 }
 
-const DIVERGED: &str = "what to do: the node may have lost events that you received, and reuses their numbers; \
+const DIVERGED: &str = "what to do: the node may have lost events that you received; \
                         discard what you derived from them, then start again (cmtp sub: --from 1, or a time before the backup)";

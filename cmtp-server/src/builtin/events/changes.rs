@@ -13,22 +13,26 @@ use futures::{StreamExt, stream};
 use crate::access::recheck::CallerRights;
 use crate::builtin::events::changes::change::Write;
 use crate::builtin::events::changes::router::{Next, Router, Subscription, writes};
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::lines::SEGMENT;
 use crate::builtin::events::position::EventHistory;
 use crate::builtin::events::recent::Recent;
 use crate::builtin::events::start_point::{FROM, StartPoint, time_of};
+use crate::builtin::floors::Floors;
 use crate::builtin::names;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::service::fields::text;
 use crate::service::{Call, Reply};
 use crate::share::pool::Portion;
+use crate::storage::index::Index;
 use crate::storage::journal::Follower;
 
 /// The change feeds of a node.
 pub(super) struct Feeds {
     recent: Arc<Recent<Write>>,
     router: Arc<Router>,
+    index: Arc<Index>,
 }
 
 /// A follower's position in the journal.
@@ -38,6 +42,7 @@ struct Feed {
     /// The feed reports changes to this target and to all targets below it.
     target: String,
     wants_erasures: bool,
+    numbers: FeedNumbers,
     caller_rights: CallerRights,
     budget: Portion<'static>,
     /// Unsent writes that may concern the feed.
@@ -46,6 +51,9 @@ struct Feed {
     next: u64,
 }
 
+/// [LOG-33] The numbers of changes: the index of the entry, plus the floor that was in force.
+struct FeedNumbers(Floors);
+
 /// A line, and the charge for its memory.
 struct Charged {
     line: Bytes,
@@ -53,9 +61,9 @@ struct Charged {
 }
 
 impl Feeds {
-    pub(super) fn new(journal: Follower) -> Self {
+    pub(super) fn new(journal: Follower, index: Arc<Index>) -> Self {
         let recent = Arc::new(Recent::new(journal));
-        Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent }
+        Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent, index }
     }
 
     /// Streams the changes to the target after `0xE:`, and to all targets below it.
@@ -67,14 +75,20 @@ impl Feeds {
     ) -> Result<Reply, Refusal> {
         let (target, journal) = (names::followed(call.target), self.recent.journal());
         let (from, durable) = (StartPoint::read(call.origin, FROM)?, journal.durable());
-        let next = from.map(|from| from.number(0..durable, |entry| time_of(journal, entry)));
-        let next = next.transpose()?.unwrap_or(durable);
-        let times = |entry| match journal.base().is_pruned(entry) {
-            true => Ok(None),
-            false => Ok(Some(time_of(journal, entry)?)),
+        let numbers = FeedNumbers(Floors::read(&self.index)?);
+        let first = match from {
+            Some(StartPoint::Number(number)) => number,
+            Some(time) => numbers.of(time.number(0..durable, |entry| time_of(journal, entry))?),
+            None => numbers.of(durable),
         };
-        let history = EventHistory { journal, last: durable.saturating_sub(1), times: &times };
-        let start = history.start(call.origin, next)?;
+        let times = |number| match numbers.entry(number) {
+            entry if journal.base().is_pruned(entry) => Ok(None),
+            entry => Ok(Some(time_of(journal, entry)?)),
+        };
+        let last = numbers.of(durable.saturating_sub(1));
+        let history = EventHistory { journal, last, gaps: numbers.gaps(), times: &times };
+        let start = history.start(call.origin, first)?;
+        let next = numbers.entry(first);
         let wants_erasures = match text(call.origin, NOTIFY)? {
             None => false,
             Some("erasures") => true,
@@ -85,6 +99,7 @@ impl Feeds {
         };
         let feed = Feed {
             wants_erasures,
+            numbers,
             recent: Arc::clone(&self.recent),
             subscription: self.router.subscribe(&target),
             target,
@@ -152,12 +167,13 @@ impl Feed {
         };
         for (index, write) in writes.iter().enumerate() {
             let Some(&entry) = self.due.front() else { break };
+            let number = self.numbers.of(entry);
             // [EVT-8] One notice covers a run of erasures.
             let ends_run = write.is_erased && writes.get(index + 1).is_none_or(|it| !it.is_erased);
             if self.wants_erasures && ends_run {
-                return Ok(Some(write.notice(entry)));
+                return Ok(Some(write.notice(number)));
             }
-            if let Some(line) = write.line(entry, &self.target, &rights) {
+            if let Some(line) = write.line(number, &self.target, &rights) {
                 return Ok(Some(line));
             }
             self.due.pop_front();
@@ -165,6 +181,32 @@ impl Feed {
         // A long run of hidden changes must not monopolize the thread.
         tokio::task::yield_now().await;
         Ok(None)
+    }
+}
+
+impl FeedNumbers {
+    fn of(&self, entry: u64) -> u64 {
+        entry + self.0.at(entry)
+    }
+
+    /// Returns the first entry that has this number, or a higher one.
+    fn entry(&self, number: u64) -> u64 {
+        let mut end = u64::MAX;
+        for floor in self.0.iter() {
+            if number >= floor.number + floor.entry {
+                return end.min(number - floor.number);
+            }
+            end = floor.entry;
+        }
+        end.min(number)
+    }
+
+    fn gaps(&self) -> Gaps {
+        let mut gaps = Gaps::default();
+        for entry in self.0.iter().map(|floor| floor.entry) {
+            gaps.prepend(self.of(entry.saturating_sub(1)) + 1..=self.of(entry) - 1);
+        }
+        gaps
     }
 }
 

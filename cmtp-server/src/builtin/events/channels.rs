@@ -7,6 +7,7 @@ use cmtp_codec::Field;
 use cmtp_codec::journal::Record;
 use cmtp_spec::{FieldIndex, Status};
 use futures::stream;
+use serde_json::json;
 
 use crate::builtin::events::changes::Feeds;
 use crate::builtin::events::groups::{self, GroupCommand, Groups};
@@ -17,6 +18,7 @@ use crate::builtin::events::position::EventHistory;
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{FROM, StartPoint};
 use crate::builtin::events::store::{self, EventStore, PAGE, Signal};
+use crate::builtin::floors::Floors;
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::fields::{GROUP, VERB, check_plain, check_unique, text};
@@ -52,7 +54,7 @@ struct ChannelTail {
 
 impl Channels {
     pub(crate) fn new(rows: Rows, journal: Follower) -> Self {
-        let feeds = Arc::new(Feeds::new(journal.clone()));
+        let feeds = Arc::new(Feeds::new(journal.clone(), Arc::clone(rows.index())));
         let store = EventStore::new(rows, journal);
         Self { groups: Groups::new(store.clone()), store, feeds }
     }
@@ -90,7 +92,8 @@ impl Channels {
             .map_or(Ok(last + 1), |from| self.store.resolve_start(&channel, last, from))?
             .max(1);
         let times = |sequence| self.store.time(&channel, sequence);
-        let history = EventHistory { journal: self.store.journal(), last, times: &times };
+        let gaps = store::gaps(self.store.rows(), &channel)?;
+        let history = EventHistory { journal: self.store.journal(), last, gaps, times: &times };
         let start = history.start(call.origin, next)?;
         let (signal, account) = (self.store.watch(&channel), Arc::clone(budget.account()));
         let tail = ChannelTail { store: self.store.clone(), channel, next, signal, account };
@@ -152,7 +155,14 @@ impl ChannelTail {
     async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {
             self.signal.changes.mark_unchanged();
-            let events = self.store.events(&self.channel, self.next, PAGE, &self.account).await?;
+            let mut events =
+                self.store.events(&self.channel, self.next, PAGE, &self.account).await?;
+            if let Some(first) = events.first()
+                && let Some(previous) = self.before_gap(first.sequence)?
+            {
+                let first = events.remove(0).with(json!({ "previous": previous }));
+                events.insert(0, first);
+            }
             if let Some(last) = events.last() {
                 self.next = last.sequence + 1;
                 return Ok(Some((events, self)));
@@ -161,12 +171,23 @@ impl ChannelTail {
             let _never_closed = self.signal.changes.changed().await;
         }
     }
+
+    /// [EVT-1] Returns the event before `sequence`, if the follower passes a gap on its way there.
+    fn before_gap(&self, sequence: u64) -> Result<Option<u64>, Refusal> {
+        if sequence == self.next {
+            return Ok(None);
+        }
+        let gaps = store::gaps(self.store.rows(), &self.channel)?;
+        let has_gap = gaps.count(self.next..=sequence - 1) < sequence - self.next;
+        Ok(has_gap.then(|| gaps.find(sequence - 1).map_or(sequence, |gap| *gap.start()) - 1))
+    }
 }
 
 impl Command for Publish {
     fn decide(&self, view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
-        // [EVT-1] Each event gets the next sequence number.
-        let sequence = self.store.last(view, &self.channel)? + 1;
+        // [EVT-1] [LOG-33] Each event gets the next sequence number.
+        let floor = Floors::read(self.store.rows().index())?.newest();
+        let sequence = self.store.last(view, &self.channel)?.max(floor) + 1;
         let fields = vec![Field::number(FieldIndex::SEQUENCE, sequence)];
         let reply = Reply { fields, ..Reply::empty(Status::CREATED) };
         Ok(Decision { reply, rows: store::rows(&self.channel, sequence) })

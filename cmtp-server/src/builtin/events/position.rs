@@ -1,10 +1,10 @@
-//! Detection of follower positions from a diverged history. After a restore from a backup, the node
-//! reuses sequence numbers.
+//! Detection of follower positions from a diverged history, such as the part that a restore has lost.
 
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, Status};
 use jiff::Timestamp;
 
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::start_point::FROM;
 use crate::clock::text_of;
 use crate::refusal::Refusal;
@@ -17,6 +17,7 @@ pub(super) struct EventHistory<'a> {
     pub(super) journal: &'a Follower,
     /// The newest number.
     pub(super) last: u64,
+    pub(super) gaps: Gaps,
     /// Returns the time of a number up to `last`, in microseconds since 1970, or `None` if its event has expired.
     pub(super) times: &'a dyn Fn(u64) -> Result<Option<u64>, Refusal>,
 }
@@ -38,12 +39,14 @@ impl EventHistory<'_> {
             Some(previous) => self.check(&ResumePosition::parse(previous)?)?,
             // [EVT-7] Only a restore starts a new log. On other nodes a follower may wait for a
             // future number.
-            None if before > self.last && self.journal.log() > 0 => return Err(self.lacks(before)),
+            None if self.journal.log() > 0 => {
+                self.check(&ResumePosition { sequence: before, time: None })?;
+            }
             None => {}
         }
         // [EVT-4] A follower that loses the stream before its first event resumes with these.
         let sequence = before.min(self.last);
-        let time = (self.times)(sequence)?.and_then(text_of);
+        let time = self.time(sequence)?.and_then(text_of);
         let previous = time.map_or_else(|| sequence.to_string(), |it| format!("{sequence} {it}"));
         let first =
             text(origin, FROM)?.is_none().then(|| Field::number(FieldIndex::SEQUENCE, next));
@@ -53,9 +56,15 @@ impl EventHistory<'_> {
     /// [EVT-6] The event MUST exist, with the same time.
     fn check(&self, &ResumePosition { sequence, time }: &ResumePosition) -> Result<(), Refusal> {
         if sequence > self.last {
-            return Err(self.lacks(sequence));
+            let last = self.last;
+            return Err(diverged(&format!(
+                "number {sequence} does not exist, the newest is {last}"
+            )));
         }
-        let Some((seen, published)) = time.zip((self.times)(sequence)?) else { return Ok(()) };
+        if self.gaps.may_be_lost(sequence) {
+            return Err(diverged(&format!("number {sequence} does not exist")));
+        }
+        let Some((seen, published)) = time.zip(self.time(sequence)?) else { return Ok(()) };
         if seen == published {
             return Ok(());
         }
@@ -63,8 +72,8 @@ impl EventHistory<'_> {
         Err(diverged(&format!("number {sequence} has the time {ours}, not {seen}")))
     }
 
-    fn lacks(&self, sequence: u64) -> Refusal {
-        diverged(&format!("number {sequence} does not exist, the newest is {}", self.last))
+    fn time(&self, sequence: u64) -> Result<Option<u64>, Refusal> {
+        if self.gaps.find(sequence).is_some() { Ok(None) } else { (self.times)(sequence) }
     }
 }
 

@@ -6,9 +6,11 @@ use cmtp_codec::Digest;
 use cmtp_codec::journal::{Erasure, Record};
 use tokio::sync::watch;
 
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::lines::{Event, Lines};
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{self, StartPoint};
+use crate::builtin::floors::Floors;
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::order::{View, prefix_end, unreadable};
@@ -74,8 +76,11 @@ impl EventStore {
         let (mut last, rows) = (erased.max(self.expired(view, channel)?), events(channel));
         // An event that was published while the last one was being removed lost its `newest` row in
         // that removal.
-        while view.get(&[&rows[..], &(last + 1).to_be_bytes()].concat())?.is_some() {
-            last += 1;
+        let after = |last: u64| [&rows[..], &(last + 1).to_be_bytes()].concat();
+        while let Some((row, ..)) = view.first(&after(last)..&prefix_end(rows.clone()))?
+            && let Some(number) = row.last_chunk()
+        {
+            last = u64::from_be_bytes(*number);
         }
         Ok(last)
     }
@@ -149,8 +154,12 @@ impl EventStore {
             Some(&(sequence, _)) => sequence,
             None => self.rows.erased(&view, &erased_key(channel))?.map_or(0, |erased| erased + 1),
         };
-        let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
-        for sequence in first..end {
+        let mut missing = Vec::new();
+        if next < end {
+            let first = next.max(self.expired(&view, channel)? + 1);
+            missing = gaps(&self.rows, channel)?.runs(first..=end - 1);
+        }
+        for sequence in missing.into_iter().flatten() {
             if let Some(entry) = self.rows.erasure(&view, &erased_key(channel), sequence)? {
                 let journal = self.journal.clone();
                 let time = move |note: &Record| published_at(&journal, note);
@@ -196,6 +205,25 @@ pub(crate) fn expire(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<
 /// Returns the sequence number of the newest expired event, or 0 if there is none.
 pub(super) fn last_expired(rows: &Rows, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
     Ok(rows.erased(view, &expired_key(channel))?.unwrap_or_default())
+}
+
+/// [LOG-33] Returns the numbers that a channel skips, between its last event before a restore and the floor.
+pub(super) fn gaps(rows: &Rows, channel: &str) -> Result<Gaps, Refusal> {
+    let mut gaps = Gaps::default();
+    let mut last = u64::MAX;
+    for floor in Floors::read(rows.index())?.iter().map(|floor| floor.number) {
+        // Restores with no event between them make one gap.
+        if floor >= last {
+            continue;
+        }
+        let end = [&events(channel)[..], &(floor + 1).to_be_bytes()].concat();
+        let row = rows.index().last(&events(channel)..&end).map_err(|error| unreadable(&error))?;
+        let stored = row.and_then(|row| row.last_chunk().copied()).map_or(0, u64::from_be_bytes);
+        let erased = rows.erased_up_to(&erased_key(channel), floor)?;
+        last = stored.max(erased).max(rows.erased_up_to(&expired_key(channel), floor)?);
+        gaps.prepend(last + 1..=floor);
+    }
+    Ok(gaps)
 }
 
 /// Returns the changes that remove an event from the index.

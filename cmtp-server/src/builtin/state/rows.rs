@@ -12,7 +12,7 @@ use crate::clock::Micros;
 use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
 use crate::service::fields::number;
-use crate::service::order::{Setbacks, View, prefix_end};
+use crate::service::order::{Setbacks, View, prefix_end, unreadable};
 use crate::storage::index::{Index, Row};
 
 /// The State rows of the index. Clones share the same index.
@@ -122,9 +122,25 @@ impl Rows {
         Ok(found)
     }
 
+    /// Returns whether `key` has `count` stored versions that are newer than `version`.
+    pub(crate) fn has_newer(&self, key: &str, version: u64, count: u64) -> Result<bool, Refusal> {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let end = with_version(key_prefix(key), version);
+        let newer = self.index.range(&key_prefix(key)..&end, count);
+        Ok(newer.map_err(|error| unreadable(&error))?.len() == count)
+    }
+
     /// Returns the newest version of `key` whose write was erased, or expired as the last write.
     pub(crate) fn erased(&self, view: &View<'_>, key: &str) -> Result<Option<u64>, Refusal> {
         Ok(self.tombstone(view, key)?.map(|(version, _)| version))
+    }
+
+    /// Like [`Self::erased`], among the versions up to `max`. Returns 0 if there is none.
+    pub(crate) fn erased_up_to(&self, key: &str, max: u64) -> Result<u64, Refusal> {
+        let all = erased(&self.hash(key));
+        let from = with_version(all.clone(), max);
+        let found = View::durable(&self.index).first(&from..&prefix_end(all))?;
+        Ok(found.and_then(|(row, ..)| version_of(&row)).unwrap_or_default())
     }
 
     /// Like [`Self::erased`], but also returns the resulting state of the key.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cmtp_codec::{Field, Name};
 use cmtp_spec::{FieldIndex, Status};
 
+use crate::builtin::floors::Floors;
 use crate::builtin::state::State;
 use crate::builtin::state::preconditions::Preconditions;
 use crate::builtin::state::rows::{KeyState, Rows, ttl};
@@ -37,13 +38,13 @@ pub(crate) struct Put {
 }
 
 impl Write {
-    /// Returns the result of the write, and whether the key had no value before.
+    /// Returns the result of the write, and the version of the value that the key had before, if any.
     pub(crate) fn decide(
         &self,
         rows: &Rows,
         view: &View<'_>,
         now: u64,
-    ) -> Result<(Written, bool), Refusal> {
+    ) -> Result<(Written, Option<u64>), Refusal> {
         let (version, is_new) = match rows.key_state(view, &self.key, now)? {
             KeyState::Absent => (0, true),
             KeyState::Value(before) => (before.version, false),
@@ -75,7 +76,10 @@ impl Write {
             }
             return Err(Refusal::new(Status::VERSION_CONFLICT, detail));
         }
-        Ok((Written::new(self.key.clone(), version + 1, self.value.clone(), self.ttl, now), is_new))
+        // [LOG-33]
+        let next = version.max(Floors::read(rows.index())?.newest()) + 1;
+        let written = Written::new(self.key.clone(), next, self.value.clone(), self.ttl, now);
+        Ok((written, (!is_new).then_some(version)))
     }
 }
 
@@ -103,9 +107,9 @@ impl Put {
 
 impl Command for Put {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
-        let (written, is_new) = self.write.decide(&self.rows, view, now)?;
-        self.preconditions.check(&self.write.key, (!is_new).then(|| written.version - 1))?;
-        let status = if is_new { Status::CREATED } else { Status::OK };
+        let (written, replaced) = self.write.decide(&self.rows, view, now)?;
+        self.preconditions.check(&self.write.key, replaced)?;
+        let status = if replaced.is_none() { Status::CREATED } else { Status::OK };
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, written.version)];
         fields.extend(self.write.ttl.and_then(|ttl| Field::new(TTL, ttl.to_string()).ok()));
         let reply = Reply { fields, ..Reply::empty(status) };

@@ -58,11 +58,9 @@ impl<'a> Follower<'a> {
 
     /// Returns the next event as a record. Reports earlier events that have expired.
     async fn next_record(&mut self, inputs: &Inputs) -> anyhow::Result<Record> {
-        let expected = self.next;
         let event = self.next().await?;
-        if event.sequence() > expected {
-            let last = event.sequence() - 1;
-            let gap = format!("events {expected} to {last} expired before they were read");
+        if let Some((first, last)) = event.expired_before().map(RangeInclusive::into_inner) {
+            let gap = format!("events {first} to {last} expired before they were read");
             inputs.send(Ok(Input::Gap(gap))).await.ok();
         }
         let mut record = Record::of_event(at(event.sequence()), &event.data());

@@ -39,13 +39,13 @@ impl Write {
     }
 
     /// [EVT-8] Returns the erasure notice for this entry.
-    pub(super) fn notice(&self, entry: u64) -> Bytes {
-        line::erased(entry, self.time)
+    pub(super) fn notice(&self, number: u64) -> Bytes {
+        line::erased(number, self.time)
     }
 
     /// Returns the line for a follower of `followed`, or `None` if the write changed nothing there
     /// that the follower may read.
-    pub(super) fn line(&self, entry: u64, followed: &str, rights: &StreamRights) -> Option<Bytes> {
+    pub(super) fn line(&self, number: u64, followed: &str, rights: &StreamRights) -> Option<Bytes> {
         let is_visible = |Change { target, .. }: &&Change| {
             let rest = target.strip_prefix(followed);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
@@ -59,7 +59,7 @@ impl Write {
             true => json!({ "changes": changes }),
             false => changes.pop()?,
         };
-        line["sequence"] = json!(entry);
+        line["sequence"] = json!(number);
         line["time"] = json!(text_of(self.time));
         Some(line::terminated(&line))
     }

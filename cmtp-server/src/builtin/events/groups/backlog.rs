@@ -6,7 +6,7 @@ use cmtp_codec::journal::Record;
 
 use crate::builtin::events::groups::progress::GroupId;
 use crate::builtin::events::publication::published;
-use crate::builtin::events::store::last_expired;
+use crate::builtin::events::store::{gaps, last_expired};
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::order::View;
@@ -65,12 +65,13 @@ impl Backlog {
         let index = rows.index();
         let view = View::durable(index);
         let from = last_expired(rows, &view, channel)? + 1;
+        let gaps = gaps(rows, channel)?;
         let mut backlogs = Vec::new();
         for group in GroupId::page(rows, channel, None, usize::MAX)? {
             // An event may be retried or buried between two reads, so read the dead letters twice.
             let dead_before = group.next_dead(&view, from)?;
             let unfinished =
-                group.unfinished(index, from..=u64::MAX, 1)?.pop().map(|it| it.sequence);
+                group.unfinished(index, from..=u64::MAX, &gaps, 1)?.pop().map(|it| it.sequence);
             let dead_after = group.next_dead(&view, from)?;
             if let Some(first) = [dead_before, unfinished, dead_after].into_iter().flatten().min() {
                 backlogs.push(Self { first, group: group.name });

@@ -7,6 +7,7 @@ use crate::builtin::events::groups::effect::{Extent, GroupAction};
 use crate::builtin::events::groups::progress::GroupId;
 use crate::builtin::events::groups::{Groups, MAX_IN_FLIGHT};
 use crate::builtin::events::start_point::StartPoint;
+use crate::builtin::events::store;
 use crate::clock::Micros;
 use crate::refusal::Refusal;
 use crate::service::fields::{number, text};
@@ -81,10 +82,11 @@ impl Command for GroupCommand {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
         let last = self.groups.store.last(view, &self.group.channel)?;
         let expired = self.groups.store.expired(view, &self.group.channel)?;
+        let gaps = &store::gaps(self.groups.store.rows(), &self.group.channel)?;
         let effect = self.action.effect(
             &self.group,
             view,
-            Extent { expired, last, delivered: self.delivered },
+            Extent { expired, last, gaps, delivered: self.delivered },
         )?;
         let delay = if let GroupAction::Nack(_, delay) = self.action { delay } else { 0 };
         let rows = self.group.changed(&effect, not_before(now, delay));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::groups::MAX_IN_FLIGHT;
 use crate::builtin::events::groups::expiry::ExpiredRuns;
 use crate::builtin::events::groups::progress::{
@@ -29,11 +30,12 @@ pub(super) enum GroupAction {
 
 /// The event numbers that limit a write.
 #[derive(Clone, Copy)]
-pub(super) struct Extent {
+pub(super) struct Extent<'a> {
     /// The channel's events up to this one have expired.
     pub(super) expired: u64,
     /// The channel's newest event.
     pub(super) last: u64,
+    pub(super) gaps: &'a Gaps,
     /// The highest event that was delivered to the group.
     pub(super) delivered: u64,
 }
@@ -53,7 +55,7 @@ impl GroupAction {
         &self,
         group: &GroupId,
         view: &View<'_>,
-        Extent { expired, last, delivered }: Extent,
+        Extent { expired, last, gaps, delivered }: Extent<'_>,
     ) -> Result<GroupEffect, Refusal> {
         let progress = group.progress(view, expired)?;
         let mut counts = progress.counts.map_or_else(|| group.count(view), Ok)?;
@@ -69,6 +71,11 @@ impl GroupAction {
         if let Some(unpublished) = events.iter().find(|it| **it > last) {
             return Err(Refusal::bad_request(format!("event {unpublished} is not published yet")));
         }
+        if let Some(lost) = events.iter().find(|it| gaps.find(**it).is_some()) {
+            return Err(Refusal::bad_request(format!(
+                "event {lost} does not exist since a restore"
+            )));
+        }
         // [GRP-2] An event this far ahead was delivered before a seek, and is to be delivered
         // again.
         let before = progress.position;
@@ -76,12 +83,13 @@ impl GroupAction {
         let events = &events[..events.partition_point(|it| *it <= near.max(delivered))];
         let position = before.max(events.last().copied().unwrap_or_default());
         let acknowledged = if matches!(self, Self::Ack(_)) { events } else { &[] };
-        let expired_runs = ExpiredRuns::find(group, view, &progress, expired)?;
+        let expired_runs = ExpiredRuns::find(group, view, &progress, expired, gaps)?;
         let mut effect = GroupEffect { position, ..expired_runs.record(&mut counts, acknowledged) };
-        // [GRP-7] The events that the position passes stay unfinished. One run stores them all.
-        effect.waiting.extend((before + 1..=position.min(near)).map(|sequence| (sequence, 0)));
-        effect.skipped.extend((position > before).then_some((position, Some(before + 1))));
-        counts.waiting += position - before;
+        // [GRP-7] The events that the position passes stay unfinished. They are stored as runs.
+        effect.waiting.extend(gaps.skip(before + 1..=position.min(near)).map(|it| (it, 0)));
+        let passed = gaps.runs(before + 1..=position);
+        effect.skipped.extend(passed.iter().map(|run| (*run.end(), Some(*run.start()))));
+        counts.waiting += gaps.count(before + 1..=position);
         // After a seek, the position passes dead letters again, which makes them ordinary events.
         let mut revived = BTreeSet::new();
         group.each(view, DEAD, before + 1..=position, |sequence, _| revived.extend([sequence]))?;
@@ -210,6 +218,7 @@ const MAX_LISTED_EVENTS: usize = 10 * MAX_IN_FLIGHT;
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::collections::BTreeMap;
+    use std::sync::LazyLock;
 
     use cmtp_codec::Digest;
 
@@ -217,12 +226,14 @@ mod tests {
     use crate::builtin::events::groups::progress::{Expired, GROUPS};
     use crate::storage::index::Index;
 
-    const fn until(last: u64) -> Extent {
-        Extent { expired: 0, last, delivered: 0 }
+    static NO_GAPS: LazyLock<Gaps> = LazyLock::new(Gaps::default);
+
+    fn until(last: u64) -> Extent<'static> {
+        Extent { expired: 0, last, gaps: &NO_GAPS, delivered: 0 }
     }
 
     /// Applies a write as a replay does, from its response.
-    fn write(index: &Index, action: &GroupAction, extent: Extent) -> GroupEffect {
+    fn write(index: &Index, action: &GroupAction, extent: Extent<'_>) -> GroupEffect {
         let group = GroupId::nameless(Digest::ZERO);
         let effect = action.effect(&group, &View::durable(index), extent).unwrap();
         let effect = serde_json::from_str(&serde_json::to_string(&effect).unwrap()).unwrap();
@@ -239,7 +250,7 @@ mod tests {
             let effect = action.effect(&group, &View::durable(&index), until(last)).unwrap();
             let rows = group.changed(&effect, 7);
             index.merge(rows.into_iter().map(|row| (0, row)), 1);
-            let left = group.unfinished(&index, 1..=last, 4).unwrap();
+            let left = group.unfinished(&index, 1..=last, &NO_GAPS, 4).unwrap();
             left.iter().map(|it| (it.sequence, it.tries)).collect::<Vec<_>>()
         };
         assert_eq!(apply(GroupAction::Ack(vec![1, 3])), [(2, 0), (4, 0), (5, 0), (6, 0)]);
@@ -270,7 +281,7 @@ mod tests {
         let effect = write(&index, &far, Extent { delivered: 1_000_000, ..until(1_000_000) });
         assert_eq!((effect.waiting.len(), effect.counts.unwrap().waiting), (1_000, 999_999));
         assert_eq!(group.changed(&effect, 0).len(), 2);
-        let left = group.unfinished(&index, 999_999..=1_000_000, 9).unwrap();
+        let left = group.unfinished(&index, 999_999..=1_000_000, &NO_GAPS, 9).unwrap();
         assert_eq!(left.iter().map(|it| it.sequence).collect::<Vec<_>>(), [999_999]);
         assert_eq!(
             write(&index, &GroupAction::Seek(1), until(1_000_000)).finished.len(),
@@ -360,7 +371,7 @@ mod tests {
                     _ => None,
                 };
             }
-            let left = group.unfinished(&index, 1..=position, MAX_IN_FLIGHT).unwrap();
+            let left = group.unfinished(&index, 1..=position, &NO_GAPS, MAX_IN_FLIGHT).unwrap();
             let left: BTreeMap<_, _> = left.iter().map(|it| (it.sequence, it.tries)).collect();
             let letters = group.dead(&index, 0, MAX_IN_FLIGHT).unwrap();
             let letters: BTreeMap<_, _> =

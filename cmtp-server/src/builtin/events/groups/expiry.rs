@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::groups::progress::{
     Counts, Expired, GroupEffect, GroupId, Progress, SKIPPED, WAITING, run_start,
 };
@@ -29,6 +30,7 @@ impl ExpiredRuns {
         view: &View<'_>,
         progress: &Progress,
         expired: u64,
+        gaps: &Gaps,
     ) -> Result<Self, Refusal> {
         let mut expired_runs = Self::default();
         // A new group starts at the first remaining event.
@@ -50,7 +52,7 @@ impl ExpiredRuns {
             expired_runs.events.sort_unstable_by_key(|run| *run.start());
             expired_runs.waiting = expired_runs.count();
         }
-        expired_runs.events.extend((stored < expired).then_some(stored + 1..=expired));
+        expired_runs.events.extend(gaps.runs(stored + 1..=expired));
         Ok(expired_runs)
     }
 

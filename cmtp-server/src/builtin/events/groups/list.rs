@@ -8,6 +8,7 @@ use crate::access::recheck::CallerRights;
 use crate::builtin::events::groups::Groups;
 use crate::builtin::events::groups::expiry::ExpiredRuns;
 use crate::builtin::events::groups::progress::GroupId;
+use crate::builtin::events::store;
 use crate::refusal::Refusal;
 use crate::service::fields::{AFTER, text};
 use crate::service::order::{View, key};
@@ -24,6 +25,7 @@ impl Groups {
         let view = View::durable(index);
         let (last, expired) =
             (self.store.last(&view, &channel)?, self.store.expired(&view, &channel)?);
+        let gaps = store::gaps(self.store.rows(), &channel)?;
         let groups = self.groups_after(&channel, text(call.origin, AFTER)?)?;
         let (mut listed, mut scanned, mut next) = (Vec::new(), 0, None);
         for (number, group) in groups.iter().enumerate() {
@@ -34,12 +36,12 @@ impl Groups {
                     Some(counts) => counts,
                     None => group.count(&view).inspect(|it| scanned += it.waiting + it.dead)?,
                 };
-                let expired_runs = ExpiredRuns::find(group, &view, &progress, expired)?;
+                let expired_runs = ExpiredRuns::find(group, &view, &progress, expired, &gaps)?;
                 scanned += expired_runs.rows();
                 let counts = expired_runs.counts(counts);
                 let mut json = json!({
                     "group": group.name,
-                    "left": last.saturating_sub(progress.position) + counts.waiting,
+                    "left": gaps.count(progress.position + 1..=last) + counts.waiting,
                     "dead": counts.dead,
                     "expired": counts.expired,
                     "members": self.registry.members(group),

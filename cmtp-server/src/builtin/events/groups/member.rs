@@ -11,7 +11,7 @@ use crate::builtin::events::groups::progress::{GroupId, UnfinishedEvent};
 use crate::builtin::events::groups::registry::SharedQueue;
 use crate::builtin::events::groups::{Groups, ReadAhead, delay};
 use crate::builtin::events::lines::{Event, SEGMENT};
-use crate::builtin::events::store::Signal;
+use crate::builtin::events::store::{self, Signal};
 use crate::clock::{self, Micros};
 use crate::refusal::Refusal;
 use crate::service::order::View;
@@ -81,8 +81,10 @@ impl Member {
         let (channel, index) = (&self.group.channel, self.groups.store.rows().index());
         let last = self.groups.store.last(&View::durable(index), channel)?;
         let expired = self.groups.store.expired(&View::durable(index), channel)?;
+        let gaps = store::gaps(self.groups.store.rows(), channel)?;
         let unfinished = |from: u64, max| {
-            let mut events = self.group.unfinished(index, from.max(expired + 1)..=last, max)?;
+            let mut events =
+                self.group.unfinished(index, from.max(expired + 1)..=last, &gaps, max)?;
             delay::convert(&self.groups.store, &self.group, &mut events).map(|()| events)
         };
         let changes = self.claims(Claims::take_changes);

@@ -7,6 +7,7 @@ use cmtp_codec::{Digest, Fqmn};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
+use crate::builtin::events::gaps::Gaps;
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::order::{View, key, prefix_end, unreadable};
@@ -222,13 +223,14 @@ impl GroupId {
         &self,
         index: &Index,
         events: RangeInclusive<u64>,
+        gaps: &Gaps,
         max: usize,
     ) -> Result<Vec<UnfinishedEvent>, Refusal> {
         let (first, last) = events.into_inner();
         let position = self.progress(&View::durable(index), first - 1)?.position;
         let untried = |sequence| UnfinishedEvent { sequence, tries: 0, not_before: 0 };
         if position < first {
-            return Ok((first..=last).take(max).map(untried).collect());
+            return Ok(gaps.skip(first..=last).take(max).map(untried).collect());
         }
         let rows = |kind| {
             let (from, end) = (self.row(kind, first), prefix_end(self.rows(&[kind])));
@@ -248,7 +250,7 @@ impl GroupId {
         found.retain(|it| it.sequence <= position);
         found.sort_by_key(|it| it.sequence);
         found.dedup_by_key(|it| it.sequence);
-        found.extend((position + 1..=last).take(max).map(untried));
+        found.extend(gaps.skip(position + 1..=last).take(max).map(untried));
         found.truncate(max);
         Ok(found)
     }

@@ -17,6 +17,7 @@ use crate::builtin::events::{groups, store};
 use crate::builtin::evidence::retention::RetentionError;
 use crate::builtin::evidence::retention::kept::is_permanent;
 use crate::builtin::evidence::retention::space::{Space, ciphertext_size};
+use crate::builtin::floors::Floors;
 use crate::builtin::state::{KeyState, Rows, State, Written, written};
 use crate::clock::micros;
 use crate::config::RetentionSettings;
@@ -270,7 +271,7 @@ impl Sweep {
                 // [RET-3] The write of a key's current value never expires.
                 _ => return Ok(false),
             };
-            if !is_old && self.settings.versions.is_none_or(|max| newest - version < max) {
+            if !is_old && !self.is_surplus(key, *version, newest)? {
                 return Ok(false);
             }
             last.extend((newest == *version).then(|| (rows.hash(key), newest)));
@@ -279,6 +280,16 @@ impl Sweep {
         self.due.rows.extend(written.iter().map(Rows::erase));
         written.into_iter().for_each(|it| self.state.forget(at, it.key));
         Ok(true)
+    }
+
+    /// Returns whether a key has as many newer versions as retention keeps.
+    fn is_surplus(&self, key: &str, version: u64, newest: u64) -> Result<bool, Refusal> {
+        let Some(max) = self.settings.versions.filter(|max| newest - version >= *max) else {
+            return Ok(false);
+        };
+        let rows = self.state.rows();
+        // [LOG-33] A restore skips numbers, so the versions after an earlier one must be counted.
+        Ok(version > Floors::read(rows.index())?.newest() || rows.has_newer(key, version, max)?)
     }
 
     /// [RET-3] Expires a group write once none of its rows is current. Other messages have no rows
