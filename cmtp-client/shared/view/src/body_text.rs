@@ -1,5 +1,6 @@
 //! A body as text. Views, search and erasure all read bodies through [`BodyText`].
 
+mod base64;
 mod coding;
 mod embedded;
 mod escapes;
@@ -16,9 +17,12 @@ use cmtp_codec::Layer;
 use cmtp_codec::http::media_type;
 use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
+pub(crate) use crate::body_text::base64::{CUT, has_base64_file, is_binary};
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::body_text::coding::pieces::PieceDecoder;
-pub(crate) use crate::body_text::embedded::any_embedded;
+pub(crate) use crate::body_text::embedded::{
+    any_embedded, has_unread_layer, without_escapes, without_markup,
+};
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
 use crate::body_text::events::{Events, Guess};
 pub use crate::body_text::parts::BodyPart;
@@ -159,14 +163,14 @@ impl BodyText {
     /// Returns whether `matches` accepts any reading of the body: its bytes, its text or the strings
     /// that its events may add up to, each with and without JSON escapes and percent-encoding.
     pub fn any_reading(&self, matches: impl FnMut(&[u8]) -> bool) -> bool {
-        self.any_reading_with(Plus::Space, false, matches)
+        self.any_reading_with(Plus::Space, None, matches)
     }
 
-    /// With `is_search`, it also decodes HTML entities and Base64, which is too slow for every call.
+    /// With `is_partial`, it also reads the layers of [`any_embedded`], which is too slow for every call.
     pub(crate) fn any_reading_with(
         &self,
         plus: Plus,
-        is_search: bool,
+        mut is_partial: Option<&mut bool>,
         mut matches: impl FnMut(&[u8]) -> bool,
     ) -> bool {
         let converted = self.converted.iter().map(|converted| &converted.text);
@@ -180,7 +184,9 @@ impl BodyText {
         };
         readings.any(|bytes| {
             any_reading(bytes, plus, &mut matches)
-                || is_search && any_embedded(bytes, plus, &mut matches)
+                || is_partial
+                    .as_deref_mut()
+                    .is_some_and(|it| any_embedded(bytes, plus, it, &mut matches))
         })
     }
 

@@ -2,7 +2,9 @@
 
 use std::process::Output;
 
+use cmtp_tests::http::gzip;
 use cmtp_tests::{OutputExt, assert_has, binary, python, stdout_of};
+use data_encoding::BASE64;
 use serde_json::Value;
 
 use super::{audit, parsed};
@@ -229,6 +231,125 @@ fn erasure_by_text_keeps_and_names_the_calls_that_have_only_a_longer_word() {
     assert_eq!(paths(&duplex), ["/joann", "/jo", "/au", "/bob", "/invoice"]);
     erase(&duplex, &[&by_text[..], &["--within-words"]].concat()).exited(1);
     assert_eq!(paths(&duplex), ["/bob", "/invoice"]);
+}
+
+/// What an erasure of `zoe@example.com` does with a call.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fate {
+    Erased,
+    /// It is kept, and the result names it.
+    Named,
+    Ignored,
+}
+
+/// Makes a call for each body, and another with the body in a header if it fits. Checks the erasure of each.
+fn check_fates(duplex: &Duplex, table: &[(String, Fate)]) {
+    let listener = duplex.listener();
+    let mut calls = Vec::new();
+    for (row, (text, fate)) in table.iter().enumerate() {
+        call(duplex, &listener, &format!("GET /body{row}x"), "", text);
+        calls.push((format!("body{row}x"), text, *fate));
+        if text.len() < 500 && !text.contains('\n') {
+            call(
+                duplex,
+                &listener,
+                &format!("GET /header{row}x"),
+                &format!("x-to: {text}\r\n"),
+                "",
+            );
+            calls.push((format!("header{row}x"), text, *fate));
+        }
+    }
+    let plan = erase(duplex, &["--text", "zoe@example.com", "--dry-run", "--json"]);
+    let plan: Value = serde_json::from_slice(&plan.stdout).unwrap();
+    let wrong = Vec::from_iter(calls.iter().filter_map(|(name, text, expected)| {
+        let fate = match ["messages", "unsearched"].map(|it| plan[it].to_string().contains(name)) {
+            [true, _] => Fate::Erased,
+            [_, true] => Fate::Named,
+            _ => Fate::Ignored,
+        };
+        (fate != *expected).then(|| format!("{name} is {fate:?}: {text:.80}"))
+    }));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn erasure_needs_a_whole_word_in_the_most_decoded_reading() {
+    // [ERA-10]
+    let erased = [
+        "<td>Jo</td><td>zoe@example.com</td>",
+        "To: <b>zoe@example.com</b>.",
+        r#"Jo<a href="mailto:zoe@example.com">write</a>"#,
+        "<em>zoe</em>@example.com",
+        "&amp;lt;zoe@example.com&amp;gt;",
+        r#""Jo\nzoe@example.com""#,
+        "<b>jo</b>zoe@example.com, zoe@example.com",
+    ];
+    let style =
+        |length: usize| format!(r#"jo<span style="{}">zoe@example.com"#, "; ".repeat(length));
+    // Each further slice of this body begins within an entity.
+    let sliced = format!("{:!<2048}", "o&#39;zoe@example.com").repeat(150);
+    let wrapped = BASE64.encode(format!("{:>54}zoe@example.com", "jo").as_bytes());
+    let named: [&str; 15] = [
+        "o&amp;#39;zoe@example.com",
+        "o%26amp%3B%2339%3Bzoe@example.com",
+        &format!("o&{}#39;zoe@example.com", "amp;".repeat(20)),
+        "zoe@example.com&amp;#46;au",
+        "<b>jo</b>zoe@example.com",
+        r"\u003cb\u003ejo\u003c/b\u003ezoe@example.com",
+        "&lt;b&gt;jo&lt;/b&gt;zoe@example.com",
+        "<mark>zoe@example.com</mark>.au",
+        "jo<!-- -->zoe@example.com",
+        "jo=\r\nzoe@example.com",
+        &style(50),
+        &style(1_000),
+        &sliced,
+        &BASE64.encode(b"<b>jo</b>zoe@example.com"),
+        &format!("{}\n{}", &wrapped[..72], &wrapped[72..]),
+    ];
+    let erased = erased.map(|it| (it.to_owned(), Fate::Erased));
+    let named = named.map(|it| (it.to_owned(), Fate::Named));
+    let duplex = Duplex::new("");
+    check_fates(&duplex, &[&erased[..], &named[..]].concat());
+    // The `n` belongs to the line break.
+    let plan = erase(&duplex, &["--text", "nzoe@example.com", "--dry-run"]).exited(1).out();
+    assert_has(&plan, &["messages to erase: 0"]);
+}
+
+#[test]
+fn text_in_layers_of_base64_is_found_or_its_call_is_named() {
+    // [ERA-10]
+    const ZOE: &str = r#"{"recipient":"zoe@example.com","subject":"hello"}"#;
+    let nested = |text: &str, depth: usize| {
+        (0..depth).fold(text.to_owned(), |it, _| BASE64.encode(it.as_bytes()))
+    };
+    let packed = |text: &str| BASE64.encode(&gzip(text));
+    let found = [
+        (format!("x{}", nested(ZOE, 1)), Fate::Erased),
+        (format!("id{}", nested(ZOE, 2)), Fate::Erased),
+        (format!("key{}", packed(ZOE)), Fate::Erased),
+        (format!("sk_live_{}", nested(ZOE, 1)), Fate::Erased),
+        (nested(ZOE, 4), Fate::Erased),
+        (packed("zoe@example.com"), Fate::Erased),
+        (nested(&packed(&nested("zoe&#64;example.com", 1)), 1), Fate::Erased),
+        // The letters before it may encode the start of the address.
+        (format!("token{}", nested("zoe@example.com", 1)), Fate::Named),
+        (packed("chloe.zoe@example.com"), Fate::Named),
+    ];
+    let others = [
+        (nested(ZOE, 5), Fate::Named),
+        (packed(&(" ".repeat(200_000) + ZOE)), Fate::Named),
+        (packed(ZOE)[..24].to_owned(), Fate::Named),
+        (nested(&nested(&format!("%PDF-1.7{}", "\0".repeat(50)), 1), 1), Fate::Named),
+        (format!("zoe&{}#64;example.com", "amp;".repeat(20)), Fate::Named),
+        (nested(&packed(&ZOE.replace("zoe", "bob")), 2), Fate::Ignored),
+        (BASE64.encode(&Vec::from_iter(0..=u8::MAX)), Fate::Ignored),
+    ];
+    let duplex = Duplex::new("");
+    check_fates(&duplex, &[&found[..], &others[..]].concat());
+    let search = audit(&duplex, "search", &["--text", "zoe@example.com", "--json"]);
+    assert_eq!(search.out().lines().count(), 2 * found.len(), "{search:?}");
+    assert_has(&search.err(), &["nested too deeply"]);
 }
 
 #[test]

@@ -1,28 +1,111 @@
-//! Decodes HTML entities and text in Base64, wherever they occur in a text.
+//! Decodes the layers of a text: HTML entities, inline markup and Base64, wherever they occur.
+//!
+//! Each layer is read a fixed number of times, and their number and size are limited. So the time is linear in the
+//! text.
 
-use std::sync::LazyLock;
+use std::borrow::Cow;
 
-use data_encoding::{BASE64_NOPAD, Encoding};
 use html_escape::decode_html_entities_to_vec;
 use memchr::memchr;
 
+use crate::body_text::BodyText;
+use crate::body_text::base64::{Base64Texts, has_base64_file};
 use crate::body_text::escapes::{Plus, any_reading, any_unescaped, unescaped};
 
-/// Returns whether `matches` accepts the bytes without their HTML entities, or the texts that they have in Base64.
+/// Returns whether `matches` accepts a layer within the bytes. Sets `is_partial` if one was not fully decoded.
 pub(crate) fn any_embedded(
     bytes: &[u8],
     plus: Plus,
+    is_partial: &mut bool,
     matches: &mut impl FnMut(&[u8]) -> bool,
 ) -> bool {
-    let text = unescaped(bytes);
-    // Escaped HTML is often escaped again.
-    let plain = without_entities(&text).map(|once| without_entities(&once).unwrap_or(once));
-    let encoded = base64_texts(plain.as_deref().unwrap_or(&text[..]));
-    plain.into_iter().chain(encoded).any(|reading| match plus {
-        Plus::Space => any_reading(&reading, plus, matches),
+    let read = |reading: &[u8], mut matches: &mut dyn FnMut(&[u8]) -> bool| match plus {
+        Plus::Space => any_reading(reading, plus, &mut matches),
         // A `+` may have been escaped, and then ends no word.
-        Plus::SpaceInParameter => any_unescaped(&reading, matches),
-    })
+        Plus::SpaceInParameter => any_unescaped(reading, &mut matches),
+    };
+    let length_max = bytes.len().saturating_mul(GROWTH_MAX).min(BodyText::MAX);
+    let mut layer = Cow::Borrowed(bytes);
+    for depth in 0..=DEPTH_MAX {
+        let mut is_found = false;
+        let text = without_escapes(&layer, is_partial, |step| {
+            is_found = is_found || read(step, &mut *matches)
+        });
+        if is_found || without_markup(&text).is_some_and(|it| matches(&it)) {
+            return true;
+        }
+        let inner = Base64Texts::of(&text, length_max);
+        *is_partial |= inner.is_partial || depth > 0 && has_base64_file(&text);
+        if inner.bytes.is_empty() {
+            return false;
+        }
+        if depth < DEPTH_MAX && read(&inner.bytes, &mut *matches) {
+            return true;
+        }
+        layer = Cow::Owned(inner.bytes);
+    }
+    *is_partial = true;
+    false
+}
+
+/// Returns whether a layer within the bytes can't be fully decoded.
+pub(crate) fn has_unread_layer(bytes: &[u8]) -> bool {
+    let mut is_partial = false;
+    any_embedded(bytes, Plus::SpaceInParameter, &mut is_partial, &mut |_: &[u8]| false);
+    is_partial
+}
+
+/// Returns the bytes without escapes and HTML entities, in any order. Sets `is_partial` if some are left.
+///
+/// `visit` gets the result of each step beyond [`unescaped`].
+pub(crate) fn without_escapes<'a>(
+    bytes: &'a [u8],
+    is_partial: &mut bool,
+    mut visit: impl FnMut(&[u8]),
+) -> Cow<'a, [u8]> {
+    let mut text = unescaped(bytes);
+    for step in 0..=STEPS_MAX {
+        let next = match without_entities(&text) {
+            Some(next) => next,
+            None => match unescaped(&text) {
+                Cow::Owned(next) => next,
+                Cow::Borrowed(_) => break,
+            },
+        };
+        if step == STEPS_MAX {
+            *is_partial = true;
+            break;
+        }
+        visit(&next);
+        text = Cow::Owned(next);
+    }
+    text
+}
+
+/// Returns the bytes without the HTML tags and comments that may be within a word, or `None` if there are none.
+pub(crate) fn without_markup(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    let mut copied = 0;
+    let mut from = 0;
+    while let Some(start) = memchr(b'<', &bytes[from..]).map(|at| from + at) {
+        from = start + 1;
+        if is_inline(&bytes[from..]) {
+            let Some(length) = memchr(b'>', &bytes[from..]) else { break };
+            text.extend_from_slice(&bytes[copied..start]);
+            from += length + 1;
+            copied = from;
+        }
+    }
+    (copied > 0).then(|| [&text[..], &bytes[copied..]].concat())
+}
+
+/// Returns whether the bytes after a `<` begin a comment or one of [`INLINE_TAGS`].
+fn is_inline(tag: &[u8]) -> bool {
+    let tag = tag.strip_prefix(b"/").unwrap_or(tag);
+    let (name, rest) = tag.split_at(tag.iter().take_while(|it| it.is_ascii_alphabetic()).count());
+    let is_whole = rest.first().is_some_and(|it| b"/>".contains(it) || it.is_ascii_whitespace());
+    tag.starts_with(b"!--")
+        || is_whole && INLINE_TAGS.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 /// Returns `None` if there is nothing to decode.
@@ -36,76 +119,17 @@ fn without_entities(bytes: &[u8]) -> Option<Vec<u8>> {
     (text != bytes).then_some(text)
 }
 
-/// Returns each text in Base64 on a line of its own, or `None` if there is none.
-fn base64_texts(bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut texts = Vec::new();
-    let mut end = 0;
-    let mut is_wrapped = false;
-    for run in bytes.split(|it| !it.is_ascii_alphanumeric() && !b"+/-_".contains(it)) {
-        let is_first = end == 0;
-        end += run.len() + 1;
-        if run.is_empty() {
-            continue;
-        }
-        // A slice of a body may begin anywhere within a long run.
-        let is_long = run.len() > LONG;
-        let offsets = if is_first && is_long { 4 } else { 1 };
-        let is_cut = is_wrapped || run.len() >= LINE_LENGTHS[0];
-        let is_text = (is_wrapped || run.len() >= LENGTH_MIN)
-            && (0..offsets).any(|at| push_text(&run[at..], is_cut, &mut texts));
-        let was_wrapped = is_wrapped;
-        is_wrapped = is_text
-            && LINE_LENGTHS.contains(&run.len())
-            && matches!(bytes.get(end - 1), Some(b'\r' | b'\n'));
-        if !is_wrapped && (is_text || was_wrapped) {
-            texts.push(b'\n');
-        }
-        // The slashes may be those of a path.
-        if !is_text && !is_long && run.contains(&b'/') {
-            for segment in run.split(|it| *it == b'/').filter(|it| it.len() >= LENGTH_MIN) {
-                if push_text(segment, false, &mut texts) {
-                    texts.push(b'\n');
-                }
-            }
-        }
-    }
-    Some(texts).filter(|it| !it.is_empty())
-}
-
-/// Appends the decoded `run` if that is text. Binary data would match a short text by chance.
-///
-/// A run that `is_cut` may begin and end within a character.
-fn push_text(run: &[u8], is_cut: bool, texts: &mut Vec<u8>) -> bool {
-    // One character alone has no whole byte.
-    let whole = &run[..run.len() - usize::from(run.len() % 4 == 1)];
-    let Ok(decoded) = ANY_BASE64.decode(whole) else { return false };
-    let rest_of_character = decoded.iter().take(3).take_while(|it| *it & 0xc0 == 0x80).count();
-    let is_utf8 = match str::from_utf8(&decoded[if is_cut { rest_of_character } else { 0 }..]) {
-        Ok(_) => true,
-        Err(error) => is_cut && error.error_len().is_none(),
-    };
-    let is_text =
-        is_utf8 && decoded.iter().all(|it| !it.is_ascii_control() || it.is_ascii_whitespace());
-    if is_text {
-        texts.extend(decoded);
-    }
-    is_text
-}
-
-/// Either alphabet of RFC 4648, cut anywhere.
-static ANY_BASE64: LazyLock<Encoding> = LazyLock::new(|| {
-    let mut specification = BASE64_NOPAD.specification();
-    specification.check_trailing_bits = false;
-    specification.translate.from.push_str("-_");
-    specification.translate.to.push_str("+/");
-    specification.encoding().unwrap_or(BASE64_NOPAD)
-});
-/// Characters, which encode six bytes. Many shorter words are text in Base64 by chance.
-const LENGTH_MIN: usize = 8;
-/// The lengths at which Ruby, PEM and MIME wrap Base64.
-const LINE_LENGTHS: [usize; 3] = [60, 64, 76];
-/// Characters. Few paths have more.
-const LONG: usize = 1024;
+/// Levels of Base64.
+const DEPTH_MAX: usize = 4;
+/// The size of a layer, as a multiple of the outermost. Text shrinks about tenfold under gzip.
+const GROWTH_MAX: usize = 64;
+/// Each removes one level of entities, or up to three of the other escapes.
+const STEPS_MAX: usize = 6;
+/// The elements that a browser shows without a space or a break.
+const INLINE_TAGS: [&str; 27] = [
+    "a", "abbr", "b", "bdi", "bdo", "big", "cite", "code", "del", "dfn", "em", "font", "i", "ins",
+    "kbd", "mark", "s", "samp", "small", "span", "strong", "sub", "sup", "tt", "u", "var", "wbr",
+];
 
 #[cfg(test)]
 mod tests {
@@ -114,7 +138,7 @@ mod tests {
     use super::*;
 
     fn has(bytes: &str, text: &str) -> bool {
-        any_embedded(bytes.as_bytes(), Plus::Space, &mut |reading: &[u8]| {
+        any_embedded(bytes.as_bytes(), Plus::Space, &mut false, &mut |reading: &[u8]| {
             String::from_utf8_lossy(reading).contains(text)
         })
     }

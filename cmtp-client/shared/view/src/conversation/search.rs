@@ -15,7 +15,7 @@ use cmtp_codec::http::header_name;
 use cmtp_codec::{Field, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
-use crate::body_text::LayerFormat;
+use crate::body_text::{LayerFormat, has_unread_layer};
 use crate::conversation::decoder::{Decoder, Protocol, Side};
 use crate::conversation::frames::{Event, FrameParser, RESERVED_BIT};
 use crate::conversation::message::MessageKind;
@@ -179,6 +179,9 @@ impl TextSearch {
         {
             SearchGap::UnclearWord.note(&mut self.gap);
         }
+        if link.layer().is_some_and(has_unread_field) {
+            SearchGap::Layers.note(&mut self.gap);
+        }
         let Self { pattern, decoder, directions, is_for_node, gap } = self;
         let data = link.layer().and_then(Layer::data);
         let body_flags = LayerFlags::BODY.0 | LayerFlags::BODY_UNREAD.0;
@@ -323,4 +326,13 @@ impl Direction {
     fn parts(&mut self) -> impl Iterator<Item = &mut Part> {
         [&mut self.data, &mut self.control].into_iter().chain(&mut self.raw)
     }
+}
+
+/// Returns whether a field with a call's content can't be fully decoded.
+fn has_unread_field(layer: &Layer) -> bool {
+    layer.fields().any(|field| {
+        // Parsing a target takes longer than decoding it.
+        (field.name.index() != Some(FieldIndex::TARGET) || has_unread_layer(&field.value))
+            && fields::content(layer, field).is_some_and(has_unread_layer)
+    })
 }

@@ -60,7 +60,7 @@ fn search(body: &BodyText, side: Option<&str>, place: &dyn Fn() -> String, words
     if left.is_empty() {
         return;
     }
-    body.any_reading_with(Plus::Space, true, |reading| {
+    body.any_reading_with(Plus::Space, Some(&mut false), |reading| {
         let text = String::from_utf8_lossy(reading);
         let folded = fold(&text);
         left.retain_mut(|word| {

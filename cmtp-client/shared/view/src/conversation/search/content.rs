@@ -6,7 +6,8 @@
 use memchr::memmem;
 
 use crate::body_text::{
-    BodyFormat, BodyPart, BodyText, Envelope, HEADERS_END, TextGap, has_transfer_encoding, messages,
+    BodyFormat, BodyPart, BodyText, Envelope, HEADERS_END, TextGap, has_base64_file,
+    has_transfer_encoding, messages,
 };
 use crate::conversation::search::extent::Extent;
 use crate::conversation::search::gap::SearchGap;
@@ -41,7 +42,8 @@ impl ContentSearch<'_> {
         if let Some(own) = body.gap() {
             SearchGap::Body(own.clone()).note(self.gap);
         }
-        match self.find(body) {
+        let mut is_partial = false;
+        match self.find(body, &mut is_partial) {
             Hit::Match => return true,
             Hit::Unclear => SearchGap::UnclearWord.note(self.gap),
             Hit::InWord if self.pattern.extent == Extent::DelimitedWord => {
@@ -49,7 +51,7 @@ impl ContentSearch<'_> {
             }
             Hit::InWord | Hit::Absent => {}
         }
-        match BodyPart::loosely(body.decoded(), format).filter(|_| !at.is_nested) {
+        let is_found = match BodyPart::loosely(body.decoded(), format).filter(|_| !at.is_nested) {
             Some(parts) => {
                 let pattern = self.pattern;
                 parts.take_while(|_| pattern.spend(PART_COST)).any(|part| self.part(&part))
@@ -59,14 +61,18 @@ impl ContentSearch<'_> {
                 self.hidden_text(body, format, at).into_iter().for_each(|it| it.note(self.gap));
                 false
             }
+        };
+        if is_partial {
+            SearchGap::Layers.note(self.gap);
         }
+        is_found
     }
 
-    fn find(&self, body: &BodyText) -> Hit {
+    fn find(&self, body: &BodyText, is_partial: &mut bool) -> Hit {
         let pattern = self.pattern;
         let mut hit = Hit::Absent;
         // Each further reading would be made in vain.
-        body.any_reading_with(pattern.plus(), true, |reading| {
+        body.any_reading_with(pattern.plus(), Some(is_partial), |reading| {
             hit = hit.max(pattern.find(reading));
             pattern.is_final(hit) || pattern.is_spent()
         });
@@ -191,24 +197,6 @@ fn has_packed_file(bytes: &[u8], is_continued: bool) -> bool {
     (!is_continued).then_some(bytes).into_iter().chain(parts).any(is_packed)
 }
 
-/// Returns whether the bytes have a `data:` URL in Base64, or Base64 that begins like a known kind of file.
-fn has_base64_file(bytes: &[u8]) -> bool {
-    // JSON may escape a slash, and a form does.
-    let is_base64 = |it: &u8| {
-        it.is_ascii_alphanumeric() || matches!(it, b'+' | b'/' | b'-' | b'_' | b'\\' | b'%')
-    };
-    let has_url = DATA_URLS.iter().any(|mark| {
-        memmem::find_iter(bytes, mark).any(|at| bytes.get(at + mark.len()).is_some_and(is_base64))
-    });
-    let mut long = bytes.split(|it| !is_base64(it)).filter(|it| it.len() >= BASE64_FILE_MIN);
-    has_url
-        || long.any(|text| {
-            // MP4, QuickTime and HEIC have `ftyp` after a length.
-            text[5..].starts_with(b"GZ0eX")
-                || BASE64_FILES.iter().any(|it| text.starts_with(it.as_bytes()))
-        })
-}
-
 /// The bytes whose search takes about as long as the start of a part, and of a decompression.
 const PART_COST: usize = 256;
 const DECODER_COST: usize = 4096;
@@ -232,15 +220,6 @@ const EMBEDDED_FILES: [&[u8]; 14] = [
     b"\0\x18ftyp",
     b"\0\x20ftyp",
 ];
-/// In Base64: PDF, ZIP, older office files, gzip, zstd, PNG, JPEG with its escapes, GIF, TIFF, WebP and WAV, MP3, Ogg,
-/// FLAC and WebM.
-const BASE64_FILES: [&str; 18] = [
-    "JVBERi", "UEsDB", "0M8R4K", "H4sI", "KLUv", "iVBORw", "/9j/", "_9j_", "\\/9j\\/", "%2F9j%2F",
-    "R0lGOD", "SUkqA", "TU0AK", "UklGR", "SUQz", "T2dnUw", "ZkxhQ", "GkXfo",
-];
-/// Characters. A line of wrapped Base64 has at least 60.
-const BASE64_FILE_MIN: usize = 60;
-const DATA_URLS: [&str; 2] = [";base64,", "%3Bbase64%2C"];
 /// The starts of the media types that may show or speak a text without containing its bytes.
 const MEDIA: [&str; 3] = ["image/", "audio/", "video/"];
 /// The ends of the binary media types whose strings are plain UTF-8.

@@ -1,6 +1,6 @@
 //! The rule for whole words.
 
-use crate::body_text::unescaped;
+use crate::body_text::{CUT, is_binary, without_escapes, without_markup};
 
 /// The place that a text must have among the words around it.
 ///
@@ -79,14 +79,48 @@ impl Extent {
         (has_start || self == Self::WordEnd) && (has_end || self == Self::WordStart)
     }
 
+    /// Returns whether a match destroys data.
+    pub(super) const fn is_for_erasure(self) -> bool {
+        matches!(self, Self::DelimitedWord | Self::Path)
+    }
+
+    /// [ERA-10] Returns whether a text that [fits](Self::fits) still does in the most decoded reading of its place.
+    /// Only an erasure needs that, because a search loses nothing by a further result.
+    pub(super) fn is_certain(self, bytes: &[u8], start: usize, length: usize) -> bool {
+        if !self.is_for_erasure() {
+            return true;
+        }
+        let end = start + length;
+        let from = start.saturating_sub(MARKUP_MAX);
+        let to = bytes.len().min(end + MARKUP_MAX);
+        let mut is_partial = false;
+        let [before, found, after, all] = [from..start, start..end, end..to, from..to]
+            .map(|range| without_escapes(&bytes[range], &mut is_partial, |_| ()));
+        // The text may share an escape with its neighbor, as `nick` does in `\nick`.
+        if is_partial || [&before[..], &found[..], &after[..]].concat() != all[..] {
+            return false;
+        }
+        let [before, after] = [before, after].map(|side| {
+            let shown = without_markup(&side).unwrap_or_else(|| side.into_owned());
+            // Quoted-printable breaks its lines anywhere. A replacement character may have been a letter.
+            characters(&shown).replace("=\r\n", "").replace("=\n", "").replace('\u{fffd}', "_")
+        });
+        let is_in_long_tag = from > 0 && before.ends_with('>') && !before.contains('<')
+            || to < bytes.len() && after.starts_with('<') && !after.contains('>');
+        let has_quoted_letter = matches!(after.as_bytes(), [b'=', a, b, b'=', ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit());
+        let place = [before.as_bytes(), &bytes[start..end], after.as_bytes()].concat();
+        !(is_in_long_tag
+            || has_quoted_letter
+            || is_cut(before.bytes().rev())
+            || is_cut(after.bytes()))
+            && self.fits(&place, before.len(), length)
+    }
+
     /// Returns whether the word with the character `edge` may continue into the characters `beyond` it.
     fn continues(self, edge: Option<char>, mut beyond: impl Iterator<Item = char>) -> bool {
         match Class::of(edge) {
             Class::Letter => next_class(beyond, WORD_ENDS) == Class::Letter,
-            Class::Unspaced => {
-                matches!(self, Self::DelimitedWord | Self::Path)
-                    && Class::of(beyond.next()) == Class::Unspaced
-            }
+            Class::Unspaced => self.is_for_erasure() && Class::of(beyond.next()) == Class::Unspaced,
             Class::Other => false,
         }
     }
@@ -110,11 +144,6 @@ impl Class {
     }
 }
 
-/// Returns whether no text has this byte.
-pub(super) const fn is_binary(byte: u8) -> bool {
-    byte.is_ascii_control() && !byte.is_ascii_whitespace()
-}
-
 /// Returns the character between the segments of a path or a target.
 pub(super) fn separator(path: &[u8]) -> char {
     if path.starts_with(b"/") { '/' } else { ':' }
@@ -133,32 +162,26 @@ fn is_parameter(text: &str) -> bool {
         .starts_with('=')
 }
 
-/// Returns the characters beside a text, without escapes and HTML entities.
+/// Returns whether a fragment of decoded data ends so soon that these bytes may be text only by chance.
+fn is_cut(beyond: impl Iterator<Item = u8>) -> bool {
+    beyond.take(FRAGMENT_MARGIN).take_while(|it| *it != b'\n').any(|it| it == CUT)
+}
+
+/// Returns the characters beside a text, without escapes and HTML entities. An unknown entity may be a letter.
 fn neighbors(bytes: &[u8]) -> String {
-    let text = characters(&unescaped(bytes));
+    let text = characters(&without_escapes(bytes, &mut false, |_| ()));
     let mut parts = text.split('&');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let entity = part.split_once(';').and_then(|(name, rest)| Some((entity(name)?, rest)));
-        let (character, rest) = entity.unwrap_or(('&', part));
+        let is_name = |name: &str| name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'#');
+        let (character, rest) = match part.split_once(';') {
+            Some((name, rest)) if is_name(name) => ('_', rest),
+            _ => ('&', part),
+        };
         plain.push(character);
         plain.push_str(rest);
     }
     plain
-}
-
-/// Returns the character of an HTML entity. One with an unknown name may be a letter.
-fn entity(name: &str) -> Option<char> {
-    match name.to_ascii_lowercase().as_str() {
-        "amp" => Some('&'),
-        "apos" | "lsquo" | "rsquo" => Some('\''),
-        "gt" | "ldquo" | "lt" | "nbsp" | "quot" | "rdquo" => Some(' '),
-        name if let Some(hex) = name.strip_prefix("#x") => {
-            char::from_u32(u32::from_str_radix(hex, 16).ok()?)
-        }
-        name if let Some(decimal) = name.strip_prefix('#') => char::from_u32(decimal.parse().ok()?),
-        name => name.bytes().all(|it| it.is_ascii_alphanumeric()).then_some('_'),
-    }
 }
 
 /// Reads UTF-8, and any other byte as Latin-1 if it is a letter there.
@@ -179,6 +202,10 @@ fn without_suffix(after: &str) -> &str {
 
 /// The bytes on each side that decide. Two characters fit, even if they are escaped twice.
 pub(super) const CONTEXT: usize = 48;
+/// The bytes on each side that an erasure decodes. Few tags have more.
+const MARKUP_MAX: usize = 1024;
+/// The bytes of a fragment that an erasure needs on each side of its text.
+const FRAGMENT_MARGIN: usize = 8;
 /// The punctuation that surely ends a word.
 const WORD_ENDS: &str = "\"<>/\\?#()[]{},;:|=!«»“”„…–—、。，：；！？「」（）";
 /// The punctuation after which a path or a target surely starts.

@@ -41,8 +41,10 @@ pub enum SearchGap {
     OverBudget,
     /// The text is only within a longer word, which an erasure must neither select nor overlook.
     InWord,
-    /// The text is in binary data, an event or a path, where the start or end of its word is unknown.
+    /// The text is in binary data, markup, an event or a path, where the start or end of its word is unknown.
     UnclearWord,
+    /// Escapes or Base64 are nested too deeply, or Base64 has a file or compressed data that was not fully read.
+    Layers,
 }
 
 impl SearchGap {
@@ -80,7 +82,8 @@ impl fmt::Display for SearchGap {
             Self::InWord => {
                 "the text is only within a longer word, which may be someone else's; --within-words selects such calls"
             }
-            Self::UnclearWord => "binary data, an event or a path has the text, but perhaps within a longer word or URL",
+            Self::UnclearWord => "binary data, markup, an event or a path has the text, but perhaps within a longer word or URL",
+            Self::Layers => "escapes or Base64 are nested too deeply, or have a file or compressed data that was not fully read",
             Self::Unreadable => "a part can't be decrypted",
         })
     }

@@ -77,7 +77,7 @@ impl Part {
 
     /// Decodes and searches the buffered bytes, and no later ones.
     pub(super) fn release(&mut self, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        let is_found = !self.bytes.is_empty() && self.search(&self.bytes, pattern, gap);
+        let is_found = !self.bytes.is_empty() && self.search(self.bytes.len(), false, pattern, gap);
         self.stop_decoding();
         is_found
     }
@@ -107,13 +107,20 @@ impl Part {
         gap: &mut Option<SearchGap>,
     ) -> bool {
         let end = separator_before(&self.bytes, self.bytes.len());
-        let is_found = self.search(&self.bytes[..end], pattern, gap);
+        let is_found = self.search(end, true, pattern, gap);
         self.is_sliced = true;
         self.bytes.drain(..separator_before(&self.bytes, end.saturating_sub(overlap)));
         is_found
     }
 
-    fn search(&self, bytes: &[u8], pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
+    /// Searches the buffered bytes up to `end`. With `is_cut`, the body continues there.
+    fn search(
+        &self,
+        end: usize,
+        is_cut: bool,
+        pattern: &Pattern,
+        gap: &mut Option<SearchGap>,
+    ) -> bool {
         let mut format = self.format.get();
         format.content_encoding = format.content_encoding.or(self.file_coding());
         let context = Context {
@@ -122,7 +129,12 @@ impl Part {
             is_continued: self.is_sliced,
             is_nested: false,
         };
-        ContentSearch { pattern, gap }.body(bytes, format, context)
+        let mut search = ContentSearch { pattern, gap };
+        // [ERA-10] The edge of a slice is no end of a word. The adjacent slice has all that is near it.
+        let inner = EDGE * usize::from(self.is_sliced)..end - EDGE * usize::from(is_cut);
+        let has_edge = pattern.extent.is_for_erasure() && (self.is_sliced || is_cut);
+        search.body(&self.bytes[..end], format, context)
+            && (!has_edge || search.body(&self.bytes[inner], format, context))
     }
 }
 
@@ -136,4 +148,6 @@ fn separator_before(bytes: &[u8], at: usize) -> usize {
 const SLICE: usize = 256 << 10;
 /// The most bytes that nested escapes make of one byte, as in `%255C%255Cu0040`, with a margin.
 const EXPANSION_MAX: usize = 32;
+/// Bytes. Two slices overlap by at least 8 KiB.
+const EDGE: usize = 1_024;
 const WORD_MAX: usize = 4_096;

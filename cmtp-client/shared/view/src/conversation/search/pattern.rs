@@ -6,9 +6,9 @@ use std::sync::Arc;
 use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
-use crate::body_text::{Plus, any_embedded, any_reading, unescaped};
+use crate::body_text::{Plus, any_embedded, any_reading, is_binary, unescaped};
 use crate::conversation::search::budget::SearchBudget;
-use crate::conversation::search::extent::{CONTEXT, Extent, is_binary, separator};
+use crate::conversation::search::extent::{CONTEXT, Extent, separator};
 use crate::conversation::search::terms::Terms;
 
 /// The texts to find, and the rules for a match.
@@ -104,7 +104,7 @@ impl Pattern {
             self.is_final(hit)
         };
         if !any_reading(text, self.plus(), &mut find) {
-            any_embedded(text, self.plus(), &mut find);
+            any_embedded(text, self.plus(), &mut false, &mut find);
         }
         hit
     }
@@ -143,16 +143,20 @@ impl Pattern {
         let bytes = if self.ignores_case { folded(bytes).into() } else { Cow::Borrowed(bytes) };
         self.collect(&bytes);
         let mut hit = Hit::Absent;
+        let mut doubts = 0;
         for finder in self.finders.iter() {
             let length = finder.needle().len();
             // A whole word may overlap an occurrence that is none.
             let next = |start: &usize| Some(start + 1 + finder.find(bytes.get(start + 1..)?)?);
             let mut start = finder.find(&bytes);
             while let Some(at) = start {
-                if self.extent.fits(&bytes, at, length) {
+                let fits = self.extent.fits(&bytes, at, length);
+                if fits && doubts < DOUBTS_MAX && self.extent.is_certain(&bytes, at, length) {
                     return Hit::Match;
                 }
-                let is_word = self.extent == Extent::Path && Extent::Word.fits(&bytes, at, length);
+                doubts += usize::from(fits);
+                let is_word =
+                    fits || self.extent == Extent::Path && Extent::Word.fits(&bytes, at, length);
                 hit = hit.max(if is_word { Hit::Unclear } else { Hit::InWord });
                 start = next(&at).filter(|_| self.spend(length + 2 * CONTEXT));
             }
@@ -207,5 +211,7 @@ pub(crate) fn folded(bytes: &[u8]) -> Vec<u8> {
     folded
 }
 
+/// The occurrences in one reading after which it stays unclear. Each has cost the decoding of 2 KiB.
+const DOUBTS_MAX: usize = 64;
 /// Bytes that are copied for one search.
 const CHUNK: usize = 1 << 16;
