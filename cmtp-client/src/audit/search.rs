@@ -145,7 +145,10 @@ impl<'a> Scan<'a> {
             // Decoding takes most of the time, so it is skipped for other callers.
             && !self.filter.excludes_sender(&request)
         {
-            let is_decoded = record.begin == index && request.content == Content::Readable;
+            // [WHD-11] The search needs a field's secret, to mask its repetitions.
+            let is_decoded = record.begin == index
+                && request.content == Content::Readable
+                && !request.has_masked_field;
             let searched = text.search(index, record, is_decoded.then_some(&request.links));
             request.add_searched(searched);
         }

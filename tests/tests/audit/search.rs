@@ -199,10 +199,19 @@ fn a_search_confirms_no_secret_that_an_older_record_has_in_clear() {
         let layers = vec![maker.layer(Step::ADMIT), serve.with_body(Salt([2; 16]), body)];
         maker.outcome(origin, layers, None);
     }
+    let query = Field::new("referer", "/login?password=hunter2").unwrap();
+    let origin = maker.origin("0xSW:login").with_private(Salt([3; 16]), query);
+    let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+    let layers =
+        vec![maker.layer(Step::ADMIT), serve.with_body(Salt([2; 16]), "clerk sent hunter2")];
+    maker.outcome(origin, layers, None);
     maker.finish();
-    for (text, calls) in [("clerk", 2), ("hunter2", 0), ("hunt", 0)] {
-        let found = cmtp(&home, &format!("audit search data --json --text {text}"));
-        assert_eq!(found.out().lines().count(), calls, "{text}: {found:?}");
+    // With a filter for the sender, one core does the search.
+    for filter in ["", " --caller z6Mk"] {
+        for (text, calls) in [("clerk", 3), ("hunter2", 0), ("hunt", 0)] {
+            let found = cmtp(&home, &format!("audit search data --json --text {text}{filter}"));
+            assert_eq!(found.out().lines().count(), calls, "{text}{filter}: {found:?}");
+        }
     }
 }
 

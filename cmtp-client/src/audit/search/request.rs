@@ -48,6 +48,8 @@ pub struct Request {
     /// Whether an HTTP service has chosen the status of an error.
     is_error_of_api: bool,
     attribution: Option<Attribution>,
+    /// Whether a secret in the fields of the first entry is masked in `links`, but not in the journal.
+    pub(super) has_masked_field: bool,
 }
 
 /// How much of a message can be read.
@@ -95,7 +97,7 @@ impl Request {
         };
         let links = frames.and_then(|frames| read_shown(frames, 0, entry.layers).ok());
         let mut links = links.unwrap_or_default();
-        mask_secrets(&mut links, MaskDepth::Fields);
+        let has_masked_field = mask_secrets(&mut links, MaskDepth::Fields);
         let is_damaged =
             links.is_empty() && matches!(content, Content::Readable | Content::Redacted);
         let origin = links.first().and_then(Link::layer);
@@ -118,6 +120,7 @@ impl Request {
             content: if is_damaged { Content::Damaged } else { content },
             attribution: Attribution::of(&links),
             is_error_of_api: has_error_of_api(&links),
+            has_masked_field,
             links,
             name,
             target,
