@@ -22,6 +22,7 @@ mod names;
 mod node;
 mod open;
 mod options;
+mod permanent;
 mod plan;
 mod program;
 mod reason;
@@ -41,6 +42,7 @@ pub use crate::erasure::error::{
 };
 pub use crate::erasure::execute::CheckedSelection;
 pub use crate::erasure::options::{CheckedOptions, Options};
+pub(crate) use crate::erasure::permanent::PersonName;
 pub use crate::erasure::plan::Plan;
 pub use crate::erasure::program::{ConnectionError, NodeConnection, Notice, Program};
 pub use crate::erasure::select::{Preview, Selection};

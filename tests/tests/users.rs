@@ -141,7 +141,9 @@ fn erasing_a_removed_user_erases_their_name_and_keeps_the_block() {
         assert!(shop.audit("search", "--text", &listed).contains("team"));
 
         let erase = ["erase", "--forget", "--user", user.as_str(), "--yes"];
-        succeeds(node, &[&erase[..], scope].concat());
+        // [ERA-10] The policy has the name too.
+        let error = node.cmtpd(&[&erase[..], scope].concat()).exited(1).err();
+        assert!(error.contains("no call is left to erase"), "{error}");
         let members = succeeds(node, &["member", "list"]);
         assert!(!members.contains(&listed) && members.contains("bob@corp"), "{members}");
         assert!(!shop.audit("search", "--text", &listed).contains("team"));

@@ -14,6 +14,7 @@ use cmtp_view::value::count;
 
 use crate::builtin::evidence::erase::EraseError;
 use crate::cluster::ClusterError;
+use crate::erasure::permanent::describe_permanent;
 use crate::node::lag::LagError;
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::{JournalFault, JournalOpenError};
@@ -207,6 +208,12 @@ pub enum WaitError {
     /// These parts were not done.
     #[error("the erasure is incomplete:\n{}", joined(.0, "\n"))]
     Incomplete(Vec<Failure>),
+    /// All messages are erased, but these entries of the node name the person.
+    #[error(
+        "no call is left to erase, but {}; `cmtp audit show` prints them",
+        describe_permanent(.0, ENTRIES_SHOWN)
+    )]
+    Permanent(Vec<u64>),
     /// These members of the cluster have not completed the erasure.
     #[error(
         "not confirmed by member {}; a member erases when it returns, so run this again then, or remove it and \
@@ -243,3 +250,5 @@ pub(super) fn with_causes(error: &(dyn Error + 'static)) -> String {
 fn joined(items: &[impl ToString], separator: &str) -> String {
     Vec::from_iter(items.iter().map(ToString::to_string)).join(separator)
 }
+
+const ENTRIES_SHOWN: usize = 10;

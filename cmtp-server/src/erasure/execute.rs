@@ -68,6 +68,7 @@ impl<'a> CheckedSelection<'a> {
         let erasure = self.erasure;
         let subject = erasure.options.subject.as_ref();
         let mut outcome = Outcome::new(erasure, self.earlier);
+        outcome.permanent.extend(self.plan.iter().flat_map(|plan| &plan.permanent));
         if self.is_idle() {
             outcome.unmatched = subject;
             return Ok(outcome);

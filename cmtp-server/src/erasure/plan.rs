@@ -16,6 +16,7 @@ use crate::erasure::matches::{Matches, Unsearched, find_credentials};
 use crate::erasure::names::Names;
 use crate::erasure::open::{self, OpenCall};
 use crate::erasure::options::CheckedOptions;
+use crate::erasure::permanent::describe_permanent;
 use crate::erasure::subject::{Mention, Subject};
 use crate::erasure::targets::{Contracts, RecordedExchange, Stored};
 use crate::node::replica::is_importing;
@@ -38,6 +39,8 @@ pub struct Plan<'a> {
     open_senders: BTreeSet<String>,
     /// The number of the node's own records that match the filters, and are kept.
     own_records: usize,
+    /// [ERA-10] The node's own entries that name the person.
+    pub(super) permanent: Vec<u64>,
     /// Keys of State whose latest write is erased.
     values: BTreeMap<String, Owner>,
     /// The number of erased events, by channel and owner.
@@ -106,6 +109,7 @@ impl<'a> Plan<'a> {
             senders: BTreeMap::new(),
             open_senders: BTreeSet::new(),
             own_records,
+            permanent: Vec::new(),
             values,
             events,
             asks_contracts: false,
@@ -128,6 +132,7 @@ impl<'a> Plan<'a> {
             Some(message) if is_left(entry) => subject.mention(message),
             _ => Mention::Absent,
         };
+        let person = subject.person_name();
         let check = inspect(journal, node, &scope, search, |entry, mention| {
             erasure.program.reads(Some(entry.index));
             plan.last_time = entry.entry.time;
@@ -140,6 +145,10 @@ impl<'a> Plan<'a> {
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             if Degree::of(entry.entry.entry_type) >= Some(degree) {
                 plan.last_erasure = Some(entry.index);
+            }
+            if person.as_ref().zip(entry.settings.as_ref()).is_some_and(|(name, it)| name.is_in(it))
+            {
+                plan.permanent.push(entry.index);
             }
             let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };
             if subject.misses_by_date(message, entry.entry.time) {
@@ -298,6 +307,9 @@ impl<'a> Plan<'a> {
             ));
         }
         lines.extend(self.kept_lines(max));
+        if !self.permanent.is_empty() {
+            lines.push(describe_permanent(&self.permanent, max));
+        }
         if !self.credentials.own.is_empty() {
             lines.push(format!(
                 "included without a name, because no call in the journal shows another user of the credential: {}",
@@ -373,6 +385,7 @@ impl<'a> Plan<'a> {
             "unsearched": self.unsearched.iter().map(unsearched).collect::<Value>(),
             "senders": self.senders,
             "own_records": self.own_records,
+            "permanent": self.permanent,
             "kept_credentials": self.credentials.uncertain,
             "asks_contracts": self.asks_contracts,
         });

@@ -11,6 +11,7 @@ use cmtp_spec::{FieldIndex, Step, binding};
 use cmtp_view::{Extent, HttpRequest, Postdated, SearchGap, TextSearch};
 use serde_json::Value;
 
+use crate::erasure::permanent::PersonName;
 use crate::erasure::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
 
 /// A person, a member's name, a target with everything below it, or the calls that match filters.
@@ -101,6 +102,17 @@ impl Subject {
         match &self.kind {
             Kind::Matches { filter, api } => Some((filter, api.as_ref())),
             _ => None,
+        }
+    }
+
+    /// Returns the name of the person, if all their messages are selected.
+    pub(super) fn person_name(&self) -> Option<PersonName<'_>> {
+        match &self.kind {
+            Kind::Person(persona, _) => Some(PersonName::new(persona.multibase(), None)),
+            Kind::Target(_) => None,
+            Kind::User { api, .. } => PersonName::of_user(&self.text, api.as_ref()),
+            Kind::Name => Some(PersonName::new(self.text.clone(), None)),
+            Kind::Matches { filter, api } => PersonName::of_filter(filter, api.as_ref()),
         }
     }
 

@@ -26,11 +26,20 @@ pub struct Outcome<'a> {
     pub(super) failures: Vec<Failure>,
     /// The subject, if it has no messages.
     pub(super) unmatched: Option<&'a Subject>,
+    /// The node's own entries that name the subject.
+    pub(super) permanent: Vec<u64>,
 }
 
 impl<'a> Outcome<'a> {
     pub(super) const fn new(erasure: &'a Erasure<'a>, earlier: Option<u64>) -> Self {
-        Self { erasure, erased: Vec::new(), earlier, failures: Vec::new(), unmatched: None }
+        Self {
+            erasure,
+            erased: Vec::new(),
+            earlier,
+            failures: Vec::new(),
+            unmatched: None,
+            permanent: Vec::new(),
+        }
     }
 
     /// [CLU-48] Notes that the subject has messages. Once they are erased, only the note tells it from a misspelled one.
@@ -66,8 +75,8 @@ impl<'a> Outcome<'a> {
     /// Waits until a cluster's members and the archive have completed the erasure.
     ///
     /// # Errors
-    /// [`WaitError`] unless every selected message is erased in all those places, and no data from before a
-    /// restore is left.
+    /// [`WaitError`] unless every selected message is erased in all those places, no data from before a
+    /// restore is left, and none of the node's own entries names the person.
     pub fn wait(mut self) -> Result<(), WaitError> {
         let confirmed = match self.unmatched {
             Some(subject) => self.confirm_earlier(subject),
@@ -85,6 +94,8 @@ impl<'a> Outcome<'a> {
             confirmed?;
             let was_begun = self.note().is_some_and(|note| fs::remove_file(note).is_ok());
             return match self.unmatched {
+                // [ERA-10]
+                _ if !self.permanent.is_empty() => Err(WaitError::Permanent(self.permanent)),
                 Some(subject) if !was_begun => Err(WaitError::NoMatch(subject.text.clone())),
                 _ => Ok(()),
             };
@@ -111,12 +122,15 @@ impl<'a> Outcome<'a> {
         Ok(())
     }
 
-    /// [CLU-48] Handles a subject without messages. Succeeds only if a cluster has an earlier erasure,
-    /// and every member has completed it.
+    /// [CLU-48] Handles a subject without messages. Fails if nothing names it and a cluster has no
+    /// earlier erasure, or if a member has not completed that.
     fn confirm_earlier(&self, subject: &Subject) -> Result<(), WaitError> {
         let Erasure { data, program, .. } = self.erasure;
         if self.earlier.is_none() {
-            return Err(WaitError::NoMatch(subject.text.clone()));
+            return match self.permanent.is_empty() {
+                true => Err(WaitError::NoMatch(subject.text.clone())),
+                false => Ok(()),
+            };
         }
         program.notify(Notice::NoMatch(&subject.text));
         self.ensure_confirmed()?;

@@ -12,8 +12,10 @@ use cmtp_view::printable;
 use serde::Serialize;
 
 use crate::clock::micros;
+use crate::erasure::PersonName;
 use crate::fleet::{Fleet, FleetError, FleetKey, salt};
 use crate::node::fleet::{Found, Order, OrderFilter, OrderSearch, Pace};
+use crate::storage::journal::JournalEntry;
 
 /// The archived messages that an erasure selects.
 #[derive(Clone, Debug, Serialize)]
@@ -23,6 +25,8 @@ pub struct ErasurePlan {
     pub messages: Vec<PlannedMessage>,
     /// The messages that are kept, although bytes that were not searched may match.
     pub unsearched: Vec<PlannedMessage>,
+    /// [ERA-10] The nodes' own entries that name the person, each as `NODE/ENTRY`.
+    pub permanent: Vec<String>,
     /// The credentials whose calls without a name are included.
     pub credentials: BTreeSet<String>,
     /// The user's credentials that others may have too. Their calls without a name are kept.
@@ -130,6 +134,7 @@ impl Fleet {
         let mut plan = ErasurePlan {
             messages: Vec::new(),
             unsearched: Vec::new(),
+            permanent: Vec::new(),
             warnings: credentials.doubts().iter().map(|doubt| format!("kept: {doubt}")).collect(),
             credentials: credentials.own,
             kept_credentials: credentials.uncertain,
@@ -137,8 +142,9 @@ impl Fleet {
             order: order.clone(),
             last_times: Vec::new(),
         };
+        let person = PersonName::of_filter(filter, api);
         for listed in &roster.nodes {
-            let entries = self.search(listed, &order, &mut plan)?;
+            let entries = self.search(listed, &order, person.as_ref(), &mut plan)?;
             plan.order.searched.extend(order.filter.is_some().then_some(entries));
         }
         Ok(plan)
@@ -222,6 +228,7 @@ impl Fleet {
         &self,
         listed: &RosterNode,
         order: &Order,
+        person: Option<&PersonName<'_>>,
         plan: &mut ErasurePlan,
     ) -> Result<u64, FleetError> {
         let node = listed.certificate.number;
@@ -235,6 +242,12 @@ impl Fleet {
                     for (index, record) in (commit.first..).zip(&commit.pieces) {
                         last_time = record.entry.time;
                         plan.add(node, search.push(index, record));
+                        if person
+                            .zip(JournalEntry::settings_of(record))
+                            .is_some_and(|(name, it)| name.is_in(&it))
+                        {
+                            plan.permanent.push(format!("{node}/{index}"));
+                        }
                     }
                 }
                 Next::Broken { .. } => break false,

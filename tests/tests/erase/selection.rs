@@ -1,8 +1,11 @@
 //! `cmtpd erase --of`: selection, output and cost.
 
 use std::fs;
+use std::net::TcpListener;
 
-use cmtp_tests::{Home, Node, OutputExt};
+use cmtp_tests::cluster::{Cluster, fails, succeeds};
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, Node, OutputExt, assert_has};
 use serde_json::{Value, json};
 
 use super::{CONFIG, holds};
@@ -63,6 +66,14 @@ impl Scene {
         let data = self.node.data().to_str().unwrap();
         !self.home.cmtp(["audit", "entries", data, &format!("--text={text}")]).stdout.is_empty()
     }
+}
+
+/// Returns the socket and the route of an API that gets no calls.
+fn route() -> (TcpListener, String) {
+    let api = TcpListener::bind("127.0.0.1:0").unwrap();
+    let route =
+        format!("[[route]]\napi = \"shop\"\nto = \"http://{}\"\n", api.local_addr().unwrap());
+    (api, route)
 }
 
 fn targets(list: &Value) -> Vec<&str> {
@@ -265,6 +276,58 @@ fn the_plan_for_a_user_marks_the_values_of_others() {
         { "target": format!("0xS:0x001:{key}"), "other": false },
     ]);
     assert_eq!((&plan["values"], &plan["asks_contracts"]), (&values, &json!(false)));
+}
+
+#[test]
+fn an_erasure_names_each_configuration_and_policy_that_keeps_the_person() {
+    // [ERA-10]
+    let (_api, route) = route();
+    let limit = "[[route.limit]]\nuser = \"api_key/zoe.miller\"\nrate = 5\n";
+    let scene = Scene { node: Node::start(&[CONFIG, &route, limit].concat()), home: Home::new() };
+    scene.run("put ~0x001:a zoe.miller");
+    scene.run("put ~0x001:b oe.miller");
+    scene.node.cmtpd(&["policy", "allow", "shop", "--user", "api_key/ada"]).succeeded();
+    let data = scene.node.data().to_str().unwrap();
+    let erase = |options: &[&str]| scene.node.cmtpd(&[&["erase", "--forget"], options].concat());
+    for (options, name) in [
+        (&["--text", "ZOE.miller", "--ignore-case"][..], "zoe.miller"),
+        (&["--user", "api_key/zoe.miller"], "zoe.miller"),
+        (&["--user", "api_key/ada"], "api_key/ada"),
+    ] {
+        let entry = until("the journal has the name", || {
+            let plan = erase(&[options, &["--dry-run", "--json"]].concat()).stdout;
+            serde_json::from_slice::<Value>(&plan).unwrap()["permanent"]
+                .as_array()
+                .unwrap()
+                .first()
+                .cloned()
+        });
+        let error = erase(&[options, &["--yes"]].concat()).exited(1).err();
+        assert_has(&error, &["no call is left to erase, but the name stays", &format!(" {entry}")]);
+        assert_has(&scene.home.cmtp(["audit", "show", data, &entry.to_string()]).out(), &[name]);
+    }
+    assert!(!scene.journal_has("zoe.miller"));
+    // Another person's longer name does not count.
+    erase(&["--text", "oe.miller", "--yes"]).succeeded();
+}
+
+#[test]
+fn an_erasure_names_the_entries_with_a_removed_key_of_a_cluster() {
+    // [ERA-10] [DOR-25]
+    let (_api, route) = route();
+    let https = "[https]\nlisten = \"127.0.0.1:0\"\nplain = true\n";
+    let cluster = Cluster::start(&(route + "public = [\"*\"]\n" + https), 1);
+    succeeds(&cluster[1], &["api-key", "add", "ada", "--for", "shop"]);
+    succeeds(&cluster[1], &["api-key", "remove", "ada", "--for", "shop"]);
+    let root = cluster.root();
+    for (user, api, error) in [
+        ("api_key/ada", "shop", "the name stays forever"),
+        ("api_key/ada", "crm", "no message matches"),
+        ("api_key/ad", "shop", "no message matches"),
+    ] {
+        let erase = ["erase", "--forget", "--yes", "--root", &root, "--user", user, "--for", api];
+        assert_has(&fails(&cluster[1], &erase), &[error]);
+    }
 }
 
 #[test]

@@ -92,7 +92,10 @@ use crate::terminal::{confirm, note, print_line};
 /// --root if it was exported.
 ///
 /// In a cluster, the command names the members that have not finished, and exits 1. Repeat it on the
-/// same member until it exits 0.
+/// same member until it names none.
+///
+/// The journal keeps each configuration and policy forever, and in a cluster the names of API keys. If
+/// one of them names the person, the command erases the calls, lists those entries and exits 1.
 ///
 /// A node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
 /// `cmtpd fleet erase`. On one of its nodes, --of, --name and the filters need --this-node.
@@ -102,7 +105,7 @@ use crate::terminal::{confirm, note, print_line};
 ///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
 ///
-/// Exit codes: 0 on success; 1 if a message was not erased or not searched, or a member or the archive has not confirmed; 2 for a usage error.
+/// Exit codes: 0 on success; 1 if a message was not erased or not searched, a member or the archive has not confirmed, or the node's own entries name the person; 2 for a usage error.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,

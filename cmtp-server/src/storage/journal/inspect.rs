@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cmtp_base::{hold_records, parallel};
 use cmtp_codec::journal::Base;
 use cmtp_codec::journal::{
@@ -35,6 +36,8 @@ pub struct JournalEntry {
     pub message: Option<Message>,
     /// The degree to which the message was erased.
     pub erased: Option<Degree>,
+    /// The result of [`Self::settings_of`].
+    pub(crate) settings: Option<Bytes>,
     /// Whether its commit is damaged, so that it may not be the real entry.
     is_lost: bool,
 }
@@ -249,6 +252,7 @@ impl JournalCheck {
             let (entry, begin) = (piece.entry, piece.begin);
             let mut fault = |what| self.faults.push(JournalFault::new(index, what));
             let mut reported = JournalEntry::unread(index, piece);
+            reported.settings = JournalEntry::settings_of(piece);
             decoded.fault.take().into_iter().for_each(&mut fault);
             if entry.is_of_message() && Some(begin) < state.first {
                 // It began before the period.
@@ -384,7 +388,15 @@ fn is_readable(piece: &Record) -> bool {
 
 impl JournalEntry {
     const fn unread(index: u64, &Record { entry, begin, .. }: &Record) -> Self {
-        Self { index, entry, begin, message: None, erased: None, is_lost: false }
+        Self { index, entry, begin, message: None, erased: None, settings: None, is_lost: false }
+    }
+
+    /// Returns the content of a configuration, a set of policies or a list of peers.
+    pub(crate) fn settings_of(Record { entry, hidden, .. }: &Record) -> Option<Bytes> {
+        match entry.entry_type {
+            EntryType::CONFIG | EntryType::POLICY | EntryType::PEERS => hidden.content(&entry.seal),
+            _ => None,
+        }
     }
 
     /// Returns whether this is the last entry of a write that was executed.

@@ -34,7 +34,8 @@ use crate::terminal::{confirm, note};
 ///
 /// The command does not wait for the nodes, and `cmtpd fleet status` exits 1 until the erasure is done. If a
 /// message can't be fully searched, or has --text only within a longer word, the command lists it, requests
-/// the erasure of the other messages and exits 1.
+/// the erasure of the other messages and exits 1. It also lists each configuration or policy that names the
+/// person, which stays in the journal, and exits 1.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,
@@ -102,7 +103,7 @@ impl Erase {
     }
 }
 
-/// [ERA-10] Fails if a message that is kept may match.
+/// [ERA-10] Fails if a message that is kept may match, or a permanent entry does.
 fn ensure_searched(plan: &ErasurePlan) -> anyhow::Result<()> {
     ensure!(
         plan.unsearched.is_empty(),
@@ -115,6 +116,12 @@ fn ensure_searched(plan: &ErasurePlan) -> anyhow::Result<()> {
         plan.rekeyed_credentials.is_empty(),
         "a fingerprint changes when a node joins, so these may be the same user; check each with `cmtp audit search --user`: {}",
         Vec::from_iter(plan.rekeyed_credentials.iter().map(String::as_str)).join(", ")
+    );
+    // [ERA-10]
+    ensure!(
+        plan.permanent.is_empty(),
+        "the name stays forever in the nodes' settings or policies, at NODE/ENTRY {}",
+        plan.permanent.join(", ")
     );
     Ok(())
 }
