@@ -129,6 +129,9 @@ fn the_logins_of_common_frameworks_leave_no_secret() {
         ("user=ada", r#"{"token": "hunter2-0123456789"}"#),
         ("user=ada", r#"{"access": "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhZGEifQ.hunter2"}"#),
         ("user=ada", r#"{"text": "{\"password\": \"a, hunter2\"}"}"#),
+        ("<Login><Password>hunter2</Password></Login>", "<SessionToken>hunter2-x</SessionToken>"),
+        (r#"{"query": "mutation { login(password: \"hunter2\") }"}"#, "{}"),
+        ("next=%2F%3Faccess_token%3Dhunter2", r#"{"form": {"pwd": ["hunter2-x"]}}"#),
     ];
     for (sent, received) in logins {
         public.scene.exchange(&public.door, public.call("POST /login").body(sent), |it| {
