@@ -481,14 +481,18 @@ fn audit_finds_a_set_that_is_used_after_its_replacement() {
 #[test]
 fn audit_finds_a_forbidden_reading_of_a_path() {
     // [POL-13]
-    let set =
-        format!("{PERMIT_ALL} forbid (principal, action, resource in Fqmn::\"0xS:shop:admin\");");
+    let set = format!(
+        "{PERMIT_ALL} forbid (principal, action, resource in Fqmn::\"0xS:shop:admin\");
+         forbid (principal, action, resource in Fqmn::\"0xS:shop:Keys\");"
+    );
     let denied = &["denied-target"][..];
     for (path, names_path, expected) in [
         ("/orders", true, &[][..]),
         ("/admin%2Fusers", true, denied),
         ("/ADMIN", true, denied),
         ("/ADMIN", false, denied),
+        // [HTP-55] An older node has passed this.
+        ("/keys", true, &[]),
     ] {
         let found = findings_after(&[&set], |maker, sets| {
             maker.note(cmtp_spec::EntryType::CONFIG, b"[[route]]\napi = \"shop\"\n");

@@ -326,7 +326,7 @@ impl Decisions {
         let reading = readings.required.iter().find_map(|it| Some((it.clone(), outside(it)?)));
         if let Some((target, judged)) = reading.or_else(|| {
             readings
-                .denied(last.as_ref().unwrap_or(target), permits, &decide)
+                .denied_by_every_release(last.as_ref().unwrap_or(target), permits, &decide)
                 .map(|(it, decision)| (it, decision.to_string()))
         }) {
             let what = What::DeniedTarget { target: target.to_string(), judged };
@@ -401,7 +401,9 @@ fn evaluate_user(
         };
     };
     if let Some((reading, decision)) =
-        readings.denied(target, decider.policies(), |it| decider.decide_user(&user, it))
+        readings.denied_by_every_release(target, decider.policies(), |it| {
+            decider.decide_user(&user, it)
+        })
     {
         let what =
             What::DeniedTarget { target: reading.to_string(), judged: format!("user {decision}") };

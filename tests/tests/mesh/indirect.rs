@@ -18,7 +18,9 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     let forbid = |inner: &str| {
         format!("forbid (principal, action, resource in Fqmn::\"{}\");\n", mesh.target(inner))
     };
-    let policies = ["0xS:0x001:limit", "0xS:orders:admin", "0xA:token:mint"].map(forbid).concat();
+    let policies = ["0xS:0x001:limit", "0xS:orders:admin", "0xS:orders:Keys", "0xA:token:mint"]
+        .map(forbid)
+        .concat();
     fs::write(mesh.shop.data().join("policies/limits.cedar"), policies).unwrap();
     mesh.until_status("0xS:0x001:limit", Status::FORBIDDEN).await;
     let with = |inner, name, value| mesh.request(inner).field(Field::new(name, value).unwrap());
@@ -27,6 +29,8 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
         with("0xS:orders:admin/users", "http-path", "/admin%2Fusers"),
         with("0xS:orders:./admin", "http-path", "/.%2Fadmin"),
         mesh.request("0xS:orders:ADMIN"),
+        mesh.request("0xS:orders:keys"),
+        with("0xS:orders:keys/7", "http-path", "/keys%2F7"),
         mesh.request("0xE:0xS:0x001:limit"),
         mesh.request("0xAW:token").body(r#"{"mint": {}}"#),
     ] {
@@ -45,7 +49,7 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
         ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target("0xS:orders:ADMIN")];
     mesh.shop.cmtpd(&explain).exited(1);
     let warnings = mesh.shop.cmtpd(&["policy", "check"]).succeeded().err();
-    assert_eq!(warnings.matches("a name that the peer resolves").count(), 3, "{warnings}");
+    assert_eq!(warnings.matches("a name that the peer resolves").count(), 4, "{warnings}");
     let data = mesh.shop.data().to_str().unwrap();
     mesh.ada
         .cmtp(["audit", "verify", data, "--pin", &mesh.shop.did, "--policies", "journal"])

@@ -14,6 +14,7 @@ use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
 
 use crate::actions::action_warnings;
+use crate::cased::CasedResource;
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
 use crate::exact::exact_resources;
@@ -33,6 +34,7 @@ struct EvaluatorInner {
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
     resources_by_id: HashMap<String, Vec<String>>,
+    cased_resources: Vec<CasedResource>,
     exact_resources: BTreeSet<(String, String)>,
     action_warnings: Vec<String>,
     groups: BTreeSet<String>,
@@ -77,6 +79,7 @@ impl Evaluator {
             ids: builder.ids,
             resources: builder.resources,
             resources_by_id: builder.resources_by_id,
+            cased_resources: builder.cased_resources,
             exact_resources: builder.exact_resources,
             action_warnings: builder.action_warnings,
             groups: builder.groups,
@@ -131,6 +134,10 @@ impl Evaluator {
 
     pub(crate) fn resources_of(&self, id: &str) -> &[String] {
         self.inner.resources_by_id.get(id).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn cased_resources(&self) -> &[CasedResource] {
+        &self.inner.cased_resources
     }
 
     pub(crate) fn action_warnings(&self) -> &[String] {
@@ -236,6 +243,7 @@ struct SetBuilder {
     /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
     resources_by_id: HashMap<String, Vec<String>>,
+    cased_resources: Vec<CasedResource>,
     exact_resources: BTreeSet<(String, String)>,
     action_warnings: Vec<String>,
     groups: BTreeSet<String>,
@@ -316,6 +324,10 @@ impl SetBuilder {
             } else if kind == "Fqmn" {
                 self.resources.insert(id.to_owned());
                 self.resources_by_id.entry(own.to_owned()).or_default().push(id.to_owned());
+                // `Readings` compares a permit's names in ASCII without this list.
+                if policy.effect() == Effect::Forbid || !id.is_ascii() {
+                    self.cased_resources.extend(CasedResource::new(own, id));
+                }
             } else if kind == "Group" {
                 self.groups.insert(id.to_owned());
             }

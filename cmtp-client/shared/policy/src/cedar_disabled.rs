@@ -2,6 +2,7 @@
 
 use cmtp_codec::{PolicyFiles, PublicKey};
 
+use crate::cased::CasedResource;
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
 use crate::question::{Decision, Input};
@@ -28,6 +29,10 @@ impl Evaluator {
     }
 
     pub(crate) fn resources_of(&self, _id: &str) -> &[String] {
+        match *self {}
+    }
+
+    pub(crate) fn cased_resources(&self) -> &[CasedResource] {
         match *self {}
     }
 

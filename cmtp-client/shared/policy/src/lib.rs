@@ -8,6 +8,7 @@
 
 #[cfg(feature = "cedar")]
 mod actions;
+mod cased;
 #[cfg(feature = "cedar")]
 mod cedar;
 #[cfg(not(feature = "cedar"))]
@@ -35,6 +36,7 @@ use std::path::Path;
 
 use cmtp_codec::{Digest, Fqmn, PolicyFiles, PublicKey};
 
+use crate::cased::CasedResource;
 use crate::cedar::Evaluator;
 pub use crate::decider::Decider;
 pub use crate::directory::{is_policy_file, passed_over, read_policy_folder};
@@ -143,6 +145,11 @@ impl Policies {
     /// Returns the targets and target prefixes that the policy `id` names.
     fn resources_of(&self, id: &str) -> &[String] {
         self.evaluator.as_ref().map_or(&[], |it| it.resources_of(id))
+    }
+
+    /// Returns the resources that a request must be tried as, if it differs from them only in case.
+    fn cased_resources(&self) -> &[CasedResource] {
+        self.evaluator.as_ref().map_or(&[], Evaluator::cased_resources)
     }
 
     /// Groups that the policies name, in ascending order.

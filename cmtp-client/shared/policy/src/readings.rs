@@ -12,6 +12,7 @@ use cmtp_codec::{Fqmn, Layer, PolicyName, batch};
 use cmtp_spec::{Opcode, binding};
 
 use crate::Policies;
+use crate::cased::fold;
 use crate::question::Decision;
 
 /// The other targets that a service might take a request for.
@@ -21,6 +22,8 @@ pub struct Readings {
     pub required: Vec<Fqmn>,
     /// Targets that no `forbid`, and no exception of a `permit`, may match.
     pub folded: Vec<Fqmn>,
+    /// The number of targets at the start of `folded` that have the case of the request.
+    unfolded: usize,
     /// Whether the targets are paths, whose case a server may ignore.
     is_path: bool,
     opacity: Option<PathError>,
@@ -32,7 +35,7 @@ impl Readings {
         let mut required = path.readings(api, target.is_write());
         required.retain(|reading| reading.target() != target.target());
         let folded = path.folded_readings(api, target.is_write());
-        Self { required, folded, is_path: true, opacity: path.opacity() }
+        Self { required, folded, unfolded: 0, is_path: true, opacity: path.opacity() }
     }
 
     /// Like [`Self::of`], for a request whose target is that of its path.
@@ -41,7 +44,7 @@ impl Readings {
             return Self::of(target, api, path);
         }
         let folded = path.folded_readings(api, target.is_write());
-        Self { required: Vec::new(), folded, is_path: true, opacity: None }
+        Self { required: Vec::new(), folded, unfolded: 0, is_path: true, opacity: None }
     }
 
     /// Returns the reason that the path may mean any target, if it is opaque (`[DOR-40]`).
@@ -94,9 +97,14 @@ impl Readings {
         // The forwarder does not know whether the peer serves an API, so paths need no permit.
         let paths = Self::if_api(inner, origin).unwrap_or_default();
         let outer = |inner| ForwardedTarget { peer: *peer, inner }.to_fqmn().ok();
+        let unfolded = Vec::from_iter(paths.required.into_iter().filter_map(outer));
         Self {
             required: keys.chain(followed).chain(methods).filter_map(outer).collect(),
-            folded: paths.required.into_iter().chain(paths.folded).filter_map(outer).collect(),
+            unfolded: unfolded.len(),
+            folded: unfolded
+                .into_iter()
+                .chain(paths.folded.into_iter().filter_map(outer))
+                .collect(),
             is_path: paths.is_path && !is_batch,
             opacity: None,
         }
@@ -152,6 +160,17 @@ impl Readings {
         policies: &Policies,
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
     ) -> Option<(Fqmn, Arc<Decision>)> {
+        self.denied_by_every_release(target, policies, &decide)
+            .or_else(|| self.denied_as_spelled(target, policies, &decide))
+    }
+
+    /// [POL-13] Like [`Self::denied`], but without the spellings of `[HTP-55]`, which older nodes do not try.
+    pub fn denied_by_every_release(
+        &self,
+        target: &Fqmn,
+        policies: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+    ) -> Option<(Fqmn, Arc<Decision>)> {
         let decided = |reading: Fqmn| (decide(&reading), reading);
         let exceptions = self.exceptions(target, policies, &decide);
         let mut required = self.required.iter().cloned().chain(exceptions).map(decided);
@@ -160,6 +179,31 @@ impl Readings {
         denied
             .or_else(|| folded.find(|(it, _)| it.is_forbidden()))
             .map(|(it, reading)| (reading, it))
+    }
+
+    /// [HTP-55] Returns the request as a policy spells it, if that spelling is ruled out.
+    fn denied_as_spelled(
+        &self,
+        target: &Fqmn,
+        policies: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+    ) -> Option<(Fqmn, Arc<Decision>)> {
+        let resources = policies.cased_resources();
+        if !self.is_path || resources.is_empty() {
+            return None;
+        }
+        // A folded reading would lose the case of an exception below the resource.
+        let unfolded = self.folded.iter().take(self.unfolded);
+        iter::once(target).chain(&self.required).chain(unfolded).find_map(|reading| {
+            let folded = fold(PolicyName::of(reading).as_str());
+            resources.iter().find_map(|resource| {
+                let spelled = resource.respell(reading, &folded)?;
+                let decision = decide(&spelled);
+                let is_excepted =
+                    !decision.is_allowed && decide(reading).policies.contains(&resource.policy);
+                (decision.is_forbidden() || is_excepted).then_some((spelled, decision))
+            })
+        })
     }
 
     /// Returns the spellings in which the satisfied permits name the request. Another permit may allow

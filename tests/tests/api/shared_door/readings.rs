@@ -52,6 +52,43 @@ fn the_exception_of_a_permit_holds_in_any_case() {
 }
 
 #[test]
+fn a_policy_excludes_a_path_however_either_is_spelled() {
+    // [HTP-55]
+    let policy = r#"
+        permit (principal, action, resource in Fqmn::"0xS:shop")
+        unless { resource in Fqmn::"0xS:shop:Ärzte" };
+        forbid (principal, action, resource in Fqmn::"0xS:shop:Admin")
+        unless { resource in Fqmn::"0xS:shop:Admin:Help" };
+        forbid (principal, action, resource == Fqmn::"0xS:shop:v1:deleteAll");
+        forbid (principal, action, resource)
+        when { resource in [Fqmn::"0xS:shop:Übersicht", Fqmn::"0xS:shop:~0xABC"] };
+        forbid (principal in Group::"corp/guests", action, resource in Fqmn::"0xS:shop:Orders");"#;
+    let shared = Shared::new(policy, &[]);
+    let staff = token("ada", &["staff"]);
+    let get = |path: &str| with(&staff, &format!("GET {path}"));
+    for path in [
+        "/Admin",
+        "/admin",
+        "/ADMIN/users",
+        "/admin%2Fusers",
+        "/adm%C4%B1n",
+        "/V1/deleteall",
+        "/%C3%BCbersicht",
+        "/%C3%A4rzte/7",
+        "/0xabc",
+    ] {
+        shared.rejects(&get(path), 403);
+    }
+    shared.rejects(&with(&staff, "MOVE /a").header("destination", "/admin/a"), 403);
+    for path in ["/Admin/Help", "/administrators", "/v1/admin", "/v1/deleteall/7", "/orders"] {
+        shared.passes(&get(path));
+    }
+    shared.scene.audit();
+    let explain = ["policy", "explain", "--user", "corp/ada", "--target", "0xS:shop:admin"];
+    assert!(shared.scene.node.cmtpd(&explain).exited(1).out().contains("0xS:shop:Admin"));
+}
+
+#[test]
 fn the_destination_of_webdav_is_authorized() {
     // [HTP-32]
     let shared = Shared::new(EXCEPTIONS, &[]);

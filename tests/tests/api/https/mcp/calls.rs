@@ -206,7 +206,8 @@ fn the_server_gets_its_endpoint_below_its_base_path() {
     let config = CONFIG.replace("UPSTREAM\"", "UPSTREAM/v1\"\nmcp = \"/\"\nauth = \"api\"");
     let tools = super::Public::with_config(&config, None);
     tools.scene.add_policy(
-        r#"forbid (principal, action, resource in Fqmn::"0xS:shop:tools:call:refund");"#,
+        r#"forbid (principal, action, resource in Fqmn::"0xS:shop:tools:call:refund");
+        forbid (principal, action, resource == Fqmn::"0xS:shop:tools:call:deleteAll");"#,
     );
     tools.scene.node.cmtpd(&["policy", "allow", "shop", "--group", "api_key/agents"]).succeeded();
     let way = Way { scene: &tools.scene, door: &tools.door, key: Some("the-servers-own") };
@@ -219,7 +220,7 @@ fn the_server_gets_its_endpoint_below_its_base_path() {
         assert_eq!(way.send(call).status(), 200);
         assert_has(&tools.scene.upstream.take_one().line, &[line]);
     }
-    for tool in ["refund", "REFUND"] {
+    for tool in ["refund", "REFUND", "deleteall"] {
         rpc_error(&way.stopped(call(tool), 200), -32003);
     }
     way.stopped(Call::new("GET /.well-known/%2e%2e/a"), 404);
