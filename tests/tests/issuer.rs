@@ -334,3 +334,27 @@ fn a_token_without_a_user_fails_wherever_a_user_is_needed() {
         assert!(run(json!(7)).exited(code).err().contains("sub is not a string"), "{more}");
     }
 }
+
+#[test]
+fn a_role_at_zitadel_counts_only_in_its_organization() {
+    // [ISS-13]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    fs::write(folder.path().join("cmtpd.toml"), issuer(jwks.to_str().unwrap())).unwrap();
+    let with = |roles: Value| {
+        check(folder.path(), &token("realm_access", json!({ "roles": roles })), &["--token", "-"])
+    };
+    let roles = json!({ "admin": { "17": "a.example" }, "viewer": { "17": "a.example", "42": "b.example" } });
+    let shown = with(roles).succeeded().out();
+    for (group, is_member) in [
+        ("corp/17/admin", true),
+        ("corp/17/viewer", true),
+        ("corp/42/viewer", true),
+        ("corp/42/admin", false),
+        ("corp/admin", false),
+    ] {
+        assert_eq!(shown.contains(group), is_member, "{group}: {shown}");
+    }
+    with(json!({ "admin": { "17/a": "a.example" } })).exited(1);
+}

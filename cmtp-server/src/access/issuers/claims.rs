@@ -7,6 +7,7 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::limits;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
@@ -218,12 +219,12 @@ fn check_complete(claims: &Map<String, Value>, path: &str) -> Result<(), IssuerR
 }
 
 /// [ISS-13] Returns the group names in the claim at `path`.
-fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>, IssuerRefusal> {
+fn groups(claims: &Map<String, Value>, path: &str) -> Result<Vec<String>, IssuerRefusal> {
     let texts = match find(claims, path) {
         None | Some(Value::Null) => return Ok(Vec::new()),
         // [ISS-13] `scope` and `scp` are space-separated (RFC 8693 section 4.2).
         Some(Value::String(words)) if SCOPES.contains(&path) => {
-            Some(words.split(' ').filter(|word| !word.is_empty()).collect())
+            Some(words.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect())
         }
         Some(Value::String(text)) if is_list(text) => {
             let detail =
@@ -233,23 +234,32 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
             );
         }
         // Many issuers send a single group as a string.
-        Some(Value::String(one)) => Some(vec![one.as_str()]),
-        Some(Value::Object(roles)) if roles.values().all(lists_organizations) => {
-            Some(roles.keys().map(String::as_str).collect())
-        }
-        Some(claim) => claim.as_array().and_then(|all| all.iter().map(Value::as_str).collect()),
+        Some(Value::String(one)) => Some(vec![one.clone()]),
+        Some(Value::Object(roles)) => roles_by_organization(roles),
+        Some(claim) => Vec::<String>::deserialize(claim).ok(),
     };
-    let texts = texts.filter(|texts: &Vec<&str>| texts.iter().all(|text| is_plain(text)));
+    let texts = texts.filter(|texts: &Vec<String>| texts.iter().all(|text| is_plain(text)));
     texts.ok_or_else(|| {
         IssuerError::Groups
             .with_detail(format_args!("{path} is {}", display_claim(find(claims, path))))
     })
 }
 
-/// [ISS-13] Returns whether a value has the form of a role's value at Zitadel. In another object, such as
-/// `{"admin": false}`, a name need not be a role of the user.
-fn lists_organizations(value: &Value) -> bool {
-    value.as_object().is_some_and(|all| !all.is_empty() && all.values().all(Value::is_string))
+/// [ISS-13] Returns `ORGANIZATION/ROLE` for Zitadel's `{ROLE: {ORGANIZATION: DOMAIN}}`. Each organization
+/// assigns roles by itself, so a role alone would let one tenant's admin pass for another's.
+///
+/// Returns `None` for another object, such as `{"admin": false}`, whose names need not be roles of the user.
+fn roles_by_organization(roles: &Map<String, Value>) -> Option<Vec<String>> {
+    let mut groups = Vec::new();
+    for (role, organizations) in roles {
+        for (id, domain) in organizations.as_object().filter(|it| !it.is_empty())? {
+            if !domain.is_string() || id.contains('/') {
+                return None;
+            }
+            groups.push(format!("{id}/{role}"));
+        }
+    }
+    Some(groups)
 }
 
 /// [ISS-13] Returns whether a string looks like a list, whose groups would evade `forbid` policies.

@@ -141,7 +141,7 @@ fn the_forms_of_cognito_and_zitadel_are_accepted() {
     fs::write(shared.state.file("corp.jwks"), keys.to_string()).unwrap();
     let with_role =
         |value: Value| call_with(json!({ "realm_access": { "roles": { "staff": value } } }));
-    shared.passes(&with_role(json!({ "17": "example.com" })));
+    assert!(shared.rejects(&with_role(json!({ "17": "example.com" })), 403).contains("corp/ada"));
     for value in [json!(false), json!({}), json!({ "roles": ["a"] })] {
         shared.rejects(&with_role(value), 401);
     }
