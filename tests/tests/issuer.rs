@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use cmtp_client::outside_nonce;
 use cmtp_tests::clock::Clock;
+use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
 use cmtp_tests::website::Website;
 use cmtp_tests::{Home, Node, OutputExt, binary};
@@ -357,4 +358,67 @@ fn a_role_at_zitadel_counts_only_in_its_organization() {
         assert_eq!(shown.contains(group), is_member, "{group}: {shown}");
     }
     with(json!({ "admin": { "17/a": "a.example" } })).exited(1);
+}
+
+#[test]
+fn new_ids_for_users_lift_no_removal() {
+    // [ISS-33]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    let table = issuer(jwks.to_str().unwrap());
+    let renamed = table.replace("\"corp\"", "\"acme\"");
+    let by_dept = format!("{table}user = \"dept\"\n");
+    let mut node = Node::start(&renamed);
+    let file = node.data().join("cmtpd.toml");
+    let is_admitted = |node: &Node| {
+        let home = Home::new();
+        log_in(node, &home, &token_of(1, &home.did, "sub", json!("ada"))).0
+    };
+    // Without a removal, the table may change.
+    fs::write(&file, &table).unwrap();
+    node.reload();
+    assert!(is_admitted(&node));
+    succeeds(&node, &["member", "remove", "corp/ada"]);
+    let cure = "renamed-from = \"corp/sub\"";
+    for changed in [&renamed, &by_dept, &format!("{by_dept}renamed-from = \"acme/sub\"\n")] {
+        fs::write(&file, changed).unwrap();
+        let output = node.cmtpd(&["reload"]);
+        assert!(!is_admitted(&node), "{changed}");
+        assert!(output.exited(1).both().contains(cure), "{output:?}");
+    }
+
+    succeeds(&node, &["member", "remove", "corp/R&D"]);
+    let data = folder.path().join("data");
+    node.stop();
+    cmtp_tests::copy(node.data(), &data);
+    let rejected = Node::launch_in(&data, &by_dept, &[]);
+    assert!(!rejected.is_started() && rejected.log().contains(cure), "{}", rejected.log());
+    let node = Node::start_in(&data, &format!("{by_dept}{cure}\n"), &[]);
+    assert!(!is_admitted(&node));
+    // The confirmation is needed once.
+    fs::write(data.join("cmtpd.toml"), &by_dept).unwrap();
+    node.reload();
+    succeeds(&node, &["member", "add", "corp/R&D"]);
+    assert!(is_admitted(&node));
+}
+
+#[test]
+fn new_ids_for_users_lift_no_removal_in_a_cluster() {
+    // [ISS-33]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    let table = issuer(jwks.to_str().unwrap());
+    let mut cluster = Cluster::single_node(&table, None);
+    succeeds(&cluster[1], &["member", "remove", "corp/ada", "--root", &cluster.root()]);
+    cluster.init();
+    let file = cluster.file("new.toml");
+    let apply = ["cluster", "apply", "--yes", "--config", file.to_str().unwrap()];
+    fs::write(&file, format!("{table}max-age = 60\n")).unwrap();
+    cluster.command(&apply);
+    fs::write(&file, format!("{table}user = \"dept\"\n")).unwrap();
+    assert!(fails(&cluster[1], &apply).contains("renamed-from"));
+    fs::write(&file, format!("{table}user = \"dept\"\nrenamed-from = \"corp/sub\"\n")).unwrap();
+    cluster.command(&apply);
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::issuers::{AGE_MAX, IRMA_MAX, ISSUERS_MAX, NAME_MAX, TEXT_MAX, is_secure_url};
 use super::{
     Binding, Config, ConfigError, IrmaSettings, IssuerOptions, IssuerSettings, IssuerSettingsError,
-    KeySource,
+    KeySource, stored_table,
 };
 
 /// An `[[issuer]]` table of either kind.
@@ -38,6 +38,7 @@ pub(super) struct IssuerTable {
     pub(super) clients: Option<Vec<String>>,
     pub(super) console_client: Option<String>,
     pub(super) user: Option<String>,
+    pub(super) renamed_from: Option<String>,
     pub(super) require_groups: Option<bool>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) attributes: BTreeMap<String, String>,
@@ -76,6 +77,7 @@ impl IssuerTable {
                 door: options.is_for_door.then_some(true),
                 clients: Some(options.clients).filter(|it| !it.is_empty()),
                 user: options.user_claim,
+                renamed_from: options.renamed_from,
                 grant_seconds: options.grant_seconds,
                 require_groups: options.requires_groups,
                 attributes: settings.attributes.clone(),
@@ -123,6 +125,11 @@ impl IssuerTable {
         }
     }
 
+    /// Returns `NAME/CLAIM`, the form of the IDs of the provider's users.
+    fn naming(&self) -> String {
+        format!("{}/{}", self.name, self.user.as_deref().unwrap_or("sub"))
+    }
+
     /// Rejects the keys of the other kind.
     fn check_keys(&self, is_irma: bool) -> Result<(), IssuerSettingsError> {
         let of_oidc = [
@@ -138,6 +145,7 @@ impl IssuerTable {
             ("clients", self.clients.is_some()),
             ("console-client", self.console_client.is_some()),
             ("user", self.user.is_some()),
+            ("renamed-from", self.renamed_from.is_some()),
             ("require-groups", self.require_groups.is_some()),
         ];
         let of_irma = [
@@ -249,6 +257,7 @@ impl IssuerTable {
             is_for_door: self.door == Some(true),
             clients,
             user_claim: self.user.clone().map(|claim| check_text("user", claim)).transpose()?,
+            renamed_from: self.renamed_from.clone(),
             requires_groups: self.require_groups,
             has_max_age: self.max_age.is_some(),
             grant_seconds: self.grant_seconds,
@@ -287,6 +296,29 @@ impl IssuerTable {
             attributes: self.attributes,
             max_age,
         })
+    }
+}
+
+impl Config {
+    /// [ISS-33] Fails if a provider's users have other IDs than in the `config` entry with the text `entry`, unless
+    /// the provider's table confirms that change.
+    pub(crate) fn check_user_ids(&self, entry: &str) -> Result<(), ConfigError> {
+        let stored = stored_table(entry).and_then(|mut it| it.remove("issuer")?.try_into().ok());
+        let stored: Vec<IssuerTable> = stored.unwrap_or_default();
+        let is_oidc = |table: &IssuerTable| table.kind.as_deref() != Some("irma");
+        let stored = Vec::from_iter(stored.into_iter().filter(is_oidc));
+        for table in IssuerTable::all_of(self).filter(is_oidc) {
+            let same = stored.iter().find(|it| it.iss == table.iss);
+            let same = same.or_else(|| stored.iter().find(|it| it.name == table.name));
+            if let Some(former) = same.map(IssuerTable::naming)
+                && former != table.naming()
+                && table.renamed_from.as_ref() != Some(&former)
+            {
+                let error = IssuerSettingsError::Renamed { former };
+                return Err(ConfigError::Issuer { name: table.name, error });
+            }
+        }
+        Ok(())
     }
 }
 

@@ -15,11 +15,12 @@ use crate::node::Node;
 use crate::node::archive::ArchiveState;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::postponed::Postponed;
+use crate::node::recovery::NodeNotes;
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
 use crate::routes::Routes;
-use crate::routes::local::Local;
+use crate::routes::local::{BuiltIns, Local};
 use crate::storage::journal::{Draft, Journal};
 use crate::storage::ledger::RebuildError;
 use crate::upstream::nats::Bus;
@@ -227,6 +228,7 @@ pub(super) fn live(
 ) -> Result<LiveConfig, NodeError> {
     config.check()?;
     let Backends { local, bus } = backends;
+    check_removals(config, &local.shared)?;
     Ok(LiveConfig {
         issuers: Arc::new(issuers.reopen(config)?),
         keys: Arc::clone(keys),
@@ -239,6 +241,22 @@ pub(super) fn live(
         is_rehearsal: ArchiveState::of(&config.data).is_test(),
         config: config.clone(),
     })
+}
+
+/// [ISS-33] Fails if `config` would lift a user's removal. A removal has only a hash, so any may be a user's.
+fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
+    if config.issuers.is_empty() || shared.sessions.sessions.removed_keys().is_empty() {
+        return Ok(());
+    }
+    let history = shared.journal.history();
+    match NodeNotes::content(&history, shared.state.rows().index(), EntryType::CONFIG) {
+        Ok(entry) => config.check_user_ids(&String::from_utf8_lossy(&entry.unwrap_or_default()))?,
+        // A start must get past damage to this entry, to write the next one.
+        Err(error) => {
+            tracing::warn!(%error, "cannot compare the [[issuer]] tables with the previous ones")
+        }
+    }
+    Ok(())
 }
 
 /// Returns the digest that identifies a configuration.

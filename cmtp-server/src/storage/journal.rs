@@ -149,6 +149,11 @@ impl Follower {
         *self.durable.borrow()
     }
 
+    /// Returns a reader of the durable entries.
+    pub(crate) fn history(&self) -> History {
+        History::new(self.dir.to_path_buf(), Arc::clone(&self.store), self.durable())
+    }
+
     /// Makes the durable entries durable in this journal's own files. On a cluster member they may
     /// otherwise be so only in the Raft log.
     pub(crate) fn sync(&self) -> io::Result<()> {
