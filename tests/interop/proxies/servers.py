@@ -114,7 +114,8 @@ class Servers:
         options = ["--for", "orders", "--data", name, "--state", f"{name}-door", "--listen", f"{ADDRESSES[name]}:443"]
         door = self.start("operator", BIN / "cmtpd", "door", *options, *self.tls_options)
         door.says("listens on https")
-        return Site(f"{name}.{DOMAIN}", "orders", did, door.says(r"cmtp_[\w-]{20,}")[0])
+        key = self.world.run("cmtpd", "api-key", "add", "ada", "--for", "orders", "--state", f"{name}-door")
+        return Site(f"{name}.{DOMAIN}", "orders", did, key)
 
     def start_fronts(self):
         """Starts one node behind all three proxies. Returns its sites, by the first part of their host names."""

@@ -182,10 +182,11 @@ test("invalid options fail at once", () => {
 });
 
 test("the user of a shared door is signed", async () => {
-  const shared = start("cmtpd", ["door", "--data", "node", "--config", "node.toml", "--for", "orders", "--listen", "127.0.0.1:0", "--plain"]);
-  const [[key], [url]] = [await shared.says(/cmtp_[0-9a-f]{48}/), await shared.says(/http:\/\/127\.0\.0\.1:\d+/)];
+  const shared = start("cmtpd", ["door", "--data", "node", "--config", "node.toml", "--for", "orders", "--state", "doors", "--listen", "127.0.0.1:0", "--plain"]);
+  const [url] = await shared.says(/http:\/\/127\.0\.0\.1:\d+/);
+  const key = await run("cmtpd", ["api-key", "add", "ada", "--for", "orders", "--state", "doors"]);
   const result = await (await fetch(`${url}/json`, { headers: { authorization: `Bearer ${key}` } })).json();
-  assert.equal(result.user, "api_key/default");
+  assert.equal(result.user, "api_key/ada");
   const headers = signed.headers.map((it) => (it === result.user ? "api_key/admin" : it));
   rejected(await direct(service, { ...signed, headers }), 403, /was changed on its way/);
 });

@@ -28,11 +28,12 @@ use crate::terminal::{LogFormat, note};
 /// request with its own key and names the user. Policies, the service and the audit see that user.
 /// The header cmtp-proof of a response is the path from which the user can download its proof.
 ///
-/// The first start prints an API key, and adds a policy for the door to the node's policy
-/// directory. If the door can't write there, or with --node, it prints the policy and waits for it.
+/// The first start adds a policy for the door to the node's policy directory. If the door can't
+/// write there, or with --node, it prints the policy and waits for it.
 ///
 ///   cmtpd serve --api orders=http://127.0.0.1:8080 &
-///   cmtpd door --for orders --listen 0.0.0.0:443 --cert chain.pem --key key.pem
+///   cmtpd door --for orders --listen 0.0.0.0:443 --cert chain.pem --key key.pem &
+///   cmtpd api-key add billing --for orders
 ///   curl "$DOOR_URL/v1/orders/7" -H "Authorization: Bearer cmtp_…"
 ///
 /// API keys, the certificate and the `[[issuer]]` tables are reloaded when their files change.

@@ -26,7 +26,10 @@ fn curl(state: &DoorState, door: &ApiDoor, key: &str) -> Command {
 async fn the_first_start_needs_only_a_certificate_and_follows_its_renewal() {
     let (scene, state) = (Scene::new(SHOP), DoorState::new("shop"));
     let door = state.start_process(&scene.node, &[]);
-    let key = door.output_after("shown only once: ");
+    // A service manager stores the output, so the door creates no key.
+    assert!(!state.file("shop/api-keys.json").exists());
+    door.await_log("cmtpd api-key add NAME --for shop --state ");
+    let key = state.add_key("ada", &[]);
     for (flag, line) in [("--http1.1", "HTTP/1.1 200"), ("--http2", "HTTP/2 200")] {
         let cookies = [flag, "--header", "cookie: a=1", "--header", "cookie: b=2"];
         let response = stdout_of(curl(&state, &door, &key).args(cookies));

@@ -1,15 +1,15 @@
-//! A door's first start: its first API key, and its policy at the node.
+//! A door's first start: its policy at the node, and a hint at API keys.
 
 use std::io::ErrorKind;
 
 use anyhow::Context;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::http::DoorUser;
-use cmtp_server::{ApiKey, Config};
+use cmtp_server::Config;
 
 use crate::door::state::State;
 use crate::owner;
-use crate::terminal::print_line;
+use crate::terminal::note;
 
 /// Returns the policy file that lets the door call for its users, and permits its API keys.
 pub(super) fn policy(state: &State) -> String {
@@ -24,16 +24,17 @@ pub(super) fn policy(state: &State) -> String {
     )
 }
 
-/// Creates and prints an API key, unless the door has ever had one.
-pub(super) fn create_first_key(state: &State) -> anyhow::Result<()> {
+/// Tells the operator how to create an API key, unless the door has ever had one.
+pub(super) fn suggest_first_key(state: &State) -> anyhow::Result<()> {
     let keys = state.keys();
-    if keys.path().exists() {
-        // A damaged file should stop the start, not the first call.
-        return Ok(keys.entries().map(drop)?);
+    // A damaged or lost file should stop the start, not the first call.
+    keys.entries()?;
+    if !keys.path().exists() {
+        let doors = state.directory.parent().unwrap_or(&state.directory).display();
+        let api = &state.api;
+        note(format_args!("create an API key: cmtpd api-key add NAME --for {api} --state {doors}"));
     }
-    let (key, secret) =
-        keys.change(|keys| ApiKey::add(keys, "default", [state.api.to_string()].into()))?;
-    print_line(format_args!("API key of {}, shown only once: {secret}", key.user().id))
+    Ok(())
 }
 
 /// Writes the door's policy at `node`, at most once in the door's life: if the operator

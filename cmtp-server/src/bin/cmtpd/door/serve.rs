@@ -139,7 +139,7 @@ impl Serve {
         let starting = self.start(&state, &node, &caller, config);
         let Ok(door) = shutdown.or(starting).await else { return Ok(()) };
         let door = door?;
-        enrol::create_first_key(&state)?;
+        enrol::suggest_first_key(&state)?;
         if let Some(monitoring) = &monitoring {
             print_line(format_args!(
                 "/healthz and /metrics are on http://{}",

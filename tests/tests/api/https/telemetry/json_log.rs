@@ -59,7 +59,7 @@ fn a_doors_notes_are_json() {
     let mut command = state.command(&["--log", "json", "--plain", "--listen", "127.0.0.1:0"]);
     command.args(["--node", &url, "--pin", &node.did]).arg("--data").arg(home.file("none"));
     let lines = lines_of(&mut command, &home);
-    for text in ["creating a door", "@door(\"shop\")", "API key of", "listens on http://"] {
+    for text in ["creating a door", "@door(\"shop\")", "create an API key", "listens on http://"] {
         assert_line(&lines, "INFO", text);
     }
 }
