@@ -31,6 +31,7 @@ mod state;
 mod timestamp;
 mod upstream;
 mod upstream_tls;
+mod urls;
 mod values;
 mod web_origin;
 mod withhold;
@@ -247,6 +248,7 @@ impl Config {
         let found = text::path(path)?;
         let text = text::read(&found, FILE_MAX)?;
         let mut config = Self::from_toml(&text).map_err(|error| error.in_file(path))?;
+        config.check_urls().map_err(|error| error.in_file(path))?;
         config.find_files_in(found.parent().unwrap_or(&found));
         for remark in &config.remarks {
             tracing::warn!(file = %path.display(), "{remark}");
@@ -419,6 +421,10 @@ impl Config {
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(1..=THREADS_MAX).contains(&self.threads) {
             return Err(ConfigError::Threads { threads: self.threads });
+        }
+        // A cluster's settings are in the journal already, and its members must start with them.
+        if self.api_keys.is_none() {
+            self.check_urls()?;
         }
         self.check_console()?;
         self.check_https()?;

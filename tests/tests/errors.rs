@@ -932,3 +932,30 @@ fn a_configuration_loads_after_the_fix_that_its_error_advises() {
         check(&corrected).succeeded();
     }
 }
+
+#[test]
+fn a_secret_in_a_configured_url_is_rejected_and_not_repeated() {
+    const SECRET: &str = "correct-horse-battery";
+    let home = Home::empty();
+    let file = home.file("cmtpd.toml");
+    let route = "[[route]]\napi = 'tools'\nto = 'http://127.0.0.1:1'\n";
+    let issuer = "[[issuer]]\nname = 'corp'\niss = 'x'\naudience = 'x'\nalgorithms = ['ES256']\n";
+    for (key, tables, line) in [
+        (Some("route.mcp"), route, "mcp = '/mcp?api_key=SECRET'"),
+        (Some("route.mcp"), route, "mcp = '/mcp?project=7&searchApiKey=SECRET'"),
+        (Some("route.health"), route, "health = '/healthz?token=SECRET'"),
+        (Some("issuer.jwks"), issuer, "jwks = 'http://127.0.0.1:1/keys?key=SECRET'"),
+        (Some("timestamp.url"), "[timestamp]\n", "url = 'http://127.0.0.1:1/?password=SECRET'"),
+        (Some("https.acme"), "[https]\n", "acme = 'https://ada:SECRET@127.0.0.1:1/'"),
+        (None, route, "mcp = '/mcp?project=7&key=name'"),
+        // The journal gets this URL without its password.
+        (None, "[timestamp]\n", "url = 'http://ada:SECRET@127.0.0.1:1/'"),
+    ] {
+        fs::write(&file, format!("{tables}{}", line.replace("SECRET", SECRET))).unwrap();
+        let output = Command::new(binary("cmtpd")).arg("check-config").arg(&file).output().unwrap();
+        let said = output.out() + &output.err();
+        assert_eq!(output.status.success(), key.is_none(), "{line}: {said}");
+        assert!(key.is_none_or(|key| said.contains(&format!("{key}: the URL has"))), "{said}");
+        assert!(!said.contains(SECRET), "{said}");
+    }
+}

@@ -250,6 +250,14 @@ pub enum ConfigError {
         /// The configured value, without any password.
         url: String,
     },
+    /// A URL has a password or a token.
+    #[error(
+        "{key}: the URL has a password or a token, which the journal would store; remove it, and on a route use `send` to pass it in a header"
+    )]
+    SecretInUrl {
+        /// The key, after the names of its tables.
+        key: String,
+    },
     /// More witnesses than a checkpoint can hold.
     #[error("log.witness: too many witnesses; at most {max} are allowed")]
     Witnesses {
