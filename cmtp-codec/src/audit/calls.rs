@@ -23,6 +23,8 @@ pub(crate) struct CallFacts {
     pub(crate) issued: Option<Digest>,
     /// Whether the request went to a service outside the node.
     pub(crate) is_dispatched: bool,
+    /// Whether this node forwarded the request to a peer.
+    pub(crate) is_forwarded: bool,
     /// Whether the target is `0xI:log:proof`.
     pub(crate) is_about_proof: bool,
     /// Whether it has a MASKED frame.
@@ -72,6 +74,7 @@ impl CallFacts {
     pub(crate) fn push(&mut self, link: &Link, masked: Option<&Masked>) {
         self.is_masked |= masked.is_some();
         self.is_dispatched |= link.step() == Step::DISPATCH && link.status() == Status::NONE;
+        self.is_forwarded |= link.step() == Step::CHECK;
         let parts = &mut self.withheld;
         let Some(layer) = link.layer() else {
             parts.other = true;

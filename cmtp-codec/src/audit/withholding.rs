@@ -47,10 +47,13 @@ impl Withholdings {
         let is_rejected = !call.is_dispatched && last.status >= Status::BAD_REQUEST;
         let may_lack_all = is_rejected || call.is_about_proof || applies(Withholding::Paths(api()));
         let is_limited = !is_write(last.opcode) && applies(Withholding::LargeResponses(api()));
+        // [MSH-29]
+        let may_lack_secrets =
+            call.is_forwarded && call.is_dispatched || applies(Withholding::SecretHeaders);
         // [DUP-11] Every route limits the stored input.
         let is_unexplained = parts.request
             || parts.response_body && !is_limited
-            || parts.response_field && !applies(Withholding::SecretHeaders);
+            || parts.response_field && !may_lack_secrets;
         Some(match parts.other || is_unexplained && !may_lack_all {
             true => GapKind::Unexplained,
             false => GapKind::Withheld,

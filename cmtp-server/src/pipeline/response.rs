@@ -264,7 +264,7 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// [WHD-2] Keeps `sides` out of the journal too. Nothing may be journalled yet.
+    /// [WHD-2] Keeps `sides` out of the journal too. None of their layers may be journalled yet.
     pub(super) fn withhold(&mut self, sides: Withheld) {
         self.message.withheld = self.message.withheld | sides;
     }

@@ -141,7 +141,7 @@ fn has_no_entity_tag(field: &Field) -> bool {
     !matches!(header_name(field), Some("if-match" | "if-none-match" | "if-range"))
 }
 
-fn is_no_secret_header(field: &Field) -> bool {
+pub(super) fn is_no_secret_header(field: &Field) -> bool {
     header_name(field).is_none_or(|name| !is_secret(name, &[]))
 }
 

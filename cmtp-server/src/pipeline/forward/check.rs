@@ -5,9 +5,11 @@ use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Status, Step};
 
+use crate::config::Withheld;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::peer_response::{Failure, SealedLayers};
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::withhold::is_no_secret_header;
 use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::storage::writes::Claimed;
 
@@ -29,9 +31,7 @@ pub(super) async fn close_answered(
 ) -> Result<(), Fault> {
     let is_streamed = layers.iter().any(|layer| layer.step == Step::SEGMENT);
     let is_cut = layers.iter().any(|layer| layer.has(LayerFlags::CUT));
-    for layer in layers {
-        response.append_large(layer).await?;
-    }
+    append_peer_layers(response, layers).await?;
     // [MSH-18] The check layer has status 0, so the peer's status stands.
     let mut check = seal.add_to(response.layer(Step::CHECK)?);
     match write.as_ref().map(|(_, effect)| effect) {
@@ -41,6 +41,22 @@ pub(super) async fn close_answered(
     }
     let ending = Ending { is_streamed, is_cut };
     finish_checked(response, &check, ending, write.map(|(claimed, _)| claimed)).await
+}
+
+/// Appends verified layers of the peer.
+pub(super) async fn append_peer_layers(
+    response: &mut ResponseBuilder<'_>,
+    layers: Vec<Layer>,
+) -> Result<(), Fault> {
+    // [MSH-29] The journal's copy MUST withhold the secret headers of a service's response.
+    let is_dispatched = layers.iter().any(|layer| layer.step == Step::DISPATCH);
+    let serve = layers.iter().find(|layer| layer.step == Step::SERVE);
+    let secrets = is_dispatched && serve.is_some_and(|it| !it.fields().all(is_no_secret_header));
+    response.withhold(Withheld { secrets, ..Withheld::default() });
+    for layer in layers {
+        response.append_large(layer).await?;
+    }
+    Ok(())
 }
 
 /// [MSH-19] Seals a message that has no layer of the peer.

@@ -32,9 +32,7 @@ impl Forwarder<'_, '_, '_> {
         };
         let mut segments = segments_in(&sealed);
         let why = loop {
-            for layer in std::mem::take(&mut sealed.layers) {
-                self.response.append_large(layer).await?;
-            }
+            check::append_peer_layers(self.response, std::mem::take(&mut sealed.layers)).await?;
             match self.response.finish_segment().await {
                 // The journal has the sealed part, so it must also record the end.
                 Err(Fault::Gone | Fault::Timeout) => break GONE.to_owned(),

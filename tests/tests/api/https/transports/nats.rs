@@ -5,12 +5,13 @@ use std::process::Command;
 use async_nats::jetstream::{self, stream};
 use cmtp_codec::Unverified;
 use cmtp_spec::{FieldIndex, Step, binding};
+use cmtp_tests::mesh::Mesh;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, NatsServer, Node, OutputExt, assert_has, binary, reserve_port};
 use cmtp_view::Call as Shown;
 
 use super::service::{COOKIE, FAIL, Service};
-use super::{PASSWORD, ROUTE, Shop, TRACE};
+use super::{PASSWORD, ROUTE, Shop, TRACE, has_entry};
 use crate::api::client::Call;
 use crate::api::https::with;
 
@@ -367,6 +368,35 @@ fn no_entry_has_a_secret_header_of_a_target_routes_response() {
         assert!(shop.stores("north") && !shop.stores(COOKIE));
         shop.public.scene.audit();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarder_passes_a_secret_header_on_and_does_not_store_it() {
+    // [MSH-29]
+    let service = Service::on_http();
+    let route = |target: &str| {
+        format!(
+            "[[route]]\ntarget = '{target}'\nto = '{}'\nheaders = ['set-cookie', 'x-region']\npeers = true\n",
+            service.to
+        )
+    };
+    let mesh = Mesh::with_bank(&(route("0xS:login") + &route("0xSW:login"))).await;
+    for (target, attempts) in [("0xS:login", 1), ("0xSW:login", 2)] {
+        let request = mesh.channel.prepare(mesh.request(target)).await.unwrap();
+        for _ in 0..attempts {
+            let response = mesh.channel.send_once(&request).await.unwrap();
+            assert!(response.fields().any(|it| it.name.is("set-cookie") && it.value == COOKIE));
+        }
+        service.take_one();
+    }
+    for node in [&mesh.shop, &mesh.bank] {
+        assert!(has_entry(node.data(), "north") && !has_entry(node.data(), COOKIE));
+    }
+    let data = mesh.shop.data().to_str().unwrap();
+    let output = mesh.ada.cmtp(["audit", "verify", data, "--pin", &mesh.shop.did, "--json"]);
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["verdict"], "sound", "{report:#}");
+    assert_eq!(report["gaps"]["withheld"]["count"], 2, "{report:#}");
 }
 
 #[test]
