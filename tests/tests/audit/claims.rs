@@ -45,11 +45,10 @@ impl Outputs {
                 assert!(text.contains(caveat.as_str().unwrap()), "no {caveat} in {text}");
             }
         }
-        // These two counts are always numbers in JSON.
+        // [AUD-28] These two counts are always numbers in JSON.
         if json["checks"]["policies"] == false && json["checks"]["writes"] == false {
-            for name in ["decisions", "decisions-not-checked"] {
-                assert_eq!(json["counts"][name].take(), 0);
-            }
+            assert_eq!(json["counts"]["decisions"].take(), 0);
+            assert_eq!(json["counts"]["decisions-not-checked"].take(), json["period"]["calls"]);
         }
         for (name, count) in json["counts"].as_object().unwrap() {
             let count = count.as_u64().map_or("not checked".to_owned(), |it| it.to_string());

@@ -55,7 +55,13 @@ impl AuditReport {
         let checks =
             CHECKS.map(|(it, name)| (name.to_owned(), json!(summary.checks.contains(&it))));
         let counts = summary.checked_counts().map(|(name, count)| {
-            (name.to_owned(), json!(count.or(ALWAYS_NUMBERS.contains(&name).then_some(0))))
+            // Scripts compare these two with numbers, and would take `null` for 0.
+            let unchecked = match name {
+                "decisions" => Some(0),
+                "decisions-not-checked" => Some(summary.period.calls),
+                _ => None,
+            };
+            (name.to_owned(), json!(count.or(unchecked)))
         });
         let gaps = self.gaps().into_iter().map(|gap| {
             let calls = summary.gaps.iter().find(|(kind, _)| kind.kind() == gap.kind);
@@ -155,6 +161,4 @@ const CHECKS: [(Check, &str); 5] = [
     (Check::Writes, "writes"),
     (Check::Contracts, "contracts"),
 ];
-/// The counts that JSON has as numbers even if their checks did not run, as `tests/compat` requires.
-const ALWAYS_NUMBERS: [&str; 2] = ["decisions", "decisions-not-checked"];
 const SIGNED_FINDINGS_MAX: usize = 20;
