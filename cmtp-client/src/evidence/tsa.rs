@@ -23,6 +23,9 @@ pub use self::queue::{TsaPriority, TsaQueue};
 
 /// A timestamp authority at an `http` or `https` URL. It learns only a hash.
 ///
+/// Over plain HTTP to another machine, the system's certificates must trust the signer, unless [`Tsa::trusting`]
+/// names others.
+///
 /// A user name and a password in the URL are sent with Basic authentication, and are never displayed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Tsa {
@@ -47,7 +50,7 @@ struct Limit {
 }
 
 impl Tsa {
-    /// Returns a client that also discards each reply that `roots` do not trust.
+    /// Returns a client that accepts only the replies that `roots` trust.
     #[must_use]
     pub fn trusting(self, roots: Arc<Roots>) -> Self {
         Self { roots: Some(roots), ..self }
@@ -76,21 +79,6 @@ impl Tsa {
         (skew > limits::CLOCK_SKEW_MAX).then(|| {
             let skew = text::format_duration(Duration::from_secs(skew));
             format!("the timestamp authority {self} is {skew} {side} this machine; if its clock is the wrong one, get timestamps from another")
-        })
-    }
-
-    /// Returns a warning if neither the connection nor the system's certificates show where a timestamp is from.
-    pub fn signer_warning(&self, timestamp: &Timestamp) -> Option<String> {
-        static SYSTEM: LazyLock<Roots> = LazyLock::new(|| Roots::from_der(&tls::system_roots()));
-        let is_known = self.url.scheme_str() == Some("https")
-            || self.url.host().is_some_and(is_loopback_host)
-            || SYSTEM.check(timestamp).is_ok();
-        (!is_known).then(|| {
-            format!(
-                "the timestamps from {self} may be forged: they come over plain HTTP, and this machine does not trust \
-                 their signer, {}; use https, or add the authority's root to the system's certificates and restart",
-                printable(&timestamp.authority().name())
-            )
         })
     }
 
@@ -128,8 +116,20 @@ impl Tsa {
         let timestamp = request.check(&reply).map_err(discarded)?;
         if let Some(roots) = &self.roots {
             roots.check(&timestamp).map_err(discarded)?;
+        } else if !self.is_known_signer(&timestamp) {
+            let signer = printable(&timestamp.authority().name());
+            let error = TsaError::UnknownSigner { url: self.to_string(), signer };
+            return Err(Failure { error, limit: None });
         }
         Ok((reply, timestamp))
+    }
+
+    /// [TSP-3] Returns whether the connection or the system's certificates show where a timestamp is from.
+    fn is_known_signer(&self, timestamp: &Timestamp) -> bool {
+        static SYSTEM: LazyLock<Roots> = LazyLock::new(|| Roots::from_der(&tls::system_roots()));
+        self.url.scheme_str() == Some("https")
+            || self.url.host().is_some_and(is_loopback_host)
+            || SYSTEM.check(timestamp).is_ok()
     }
 
     fn reply(&self, response: HttpResponse) -> Result<Vec<u8>, Failure> {
@@ -213,6 +213,17 @@ pub enum TsaError {
         url: String,
         /// The cause.
         error: TimestampError,
+    },
+    /// The reply was discarded, because anyone on the network could have made it.
+    #[error(
+        "no valid timestamp from {url}: it came over plain HTTP, and this machine does not trust its signer, \
+         {signer}; use https, or add the authority's root to the system's certificates and restart"
+    )]
+    UnknownSigner {
+        /// The URL, without a password.
+        url: String,
+        /// The subject of the signer's certificate, safe for a terminal.
+        signer: String,
     },
     /// A [`TsaQueue`] has not sent the request, because its turn would have come too late.
     #[error("no timestamp from the authority {url} yet: requests wait for its rate limit")]

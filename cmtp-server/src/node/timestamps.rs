@@ -38,10 +38,9 @@ impl Node {
                         };
                         last = Some((settings, started + wait));
                         let warning = match result {
-                            Ok(timestamp) => timestamp.and_then(|it| {
-                                let tsa = queue.tsa();
-                                tsa.signer_warning(&it).or_else(|| tsa.clock_warning(&it))
-                            }),
+                            Ok(timestamp) => {
+                                timestamp.and_then(|it| queue.tsa().clock_warning(&it))
+                            }
                             Err(error) => {
                                 Some(format!("the log has no current timestamp: {error}"))
                             }

@@ -87,21 +87,37 @@ fn a_failing_authority_delays_no_call_and_shows_in_health_and_metrics() {
 
 #[test]
 fn a_signer_behind_plain_http_must_be_known() {
-    let authority = Authority::start();
+    // [TSP-3]
+    let shop = Shop::new(|_| String::new());
+    let proof = shop.order(&shop.door(&[]));
+    let authority = &shop.authority;
     // This address reaches the same socket, but does not count as loopback.
-    let table = authority.timestamp_table().replace("127.0.0.1", "0.0.0.0");
+    let [url, table] =
+        [authority.url(), authority.timestamp_table()].map(|it| it.replace("127.0.0.1", "0.0.0.0"));
     authority.issue("bank");
-    for (file, expected) in [("bank.pem", "may be forged"), ("root.pem", "ok\n")] {
+    for (file, is_known) in [("bank.pem", false), ("root.pem", true)] {
+        let mut stamp = shop.home.command();
+        stamp.envs([
+            ("NO_PROXY", "*"),
+            ("no_proxy", "*"),
+            ("SSL_CERT_FILE", &authority.file(file)),
+        ]);
+        let output = stamp.args(["stamp", &proof, "--tsa", &url]).output().unwrap();
+        output.exited(if is_known { 0 } else { 4 });
+        assert_eq!(fs::exists(format!("{proof}.stamp")).unwrap(), is_known);
+
         let roots = format!("SSL_CERT_FILE={}", authority.file(file));
         let site = Site::new();
         fs::create_dir_all(site.data()).unwrap();
         let wrapper = ["env", "NO_PROXY=*", "no_proxy=*", roots.as_str()];
         let _node = Node::start_in(&site.data(), &(site.config(&[]) + &table), &wrapper);
-        until("the log is stamped", || {
-            let has_stamp = site.data().join("log/0/stamps").exists();
+        let has_stamp = || site.data().join("log/0/stamps").exists();
+        until("the node has a reply", || {
             let (_, health) = cmtp_tests::http::get(site.http, "/healthz").ok()?;
-            (has_stamp && cmtp_tests::text(&health).contains(expected)).then_some(())
+            let is_rejected = cmtp_tests::text(&health).contains("does not trust its signer");
+            (has_stamp() || is_rejected).then_some(())
         });
+        assert_eq!(has_stamp(), is_known);
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) struct Collect {
     /// URL of a timestamp authority. See `cmtp stamp`.
     #[arg(long, value_name = "URL")]
     tsa: Option<Tsa>,
-    /// Certificates of the authorities to trust, in PEM or DER [default: trust is checked only by `cmtp verify`]
+    /// Certificates of the authorities to trust, in PEM or DER [default: the system's, for an http URL on another machine]
     #[arg(long, value_name = "FILE", requires = "tsa")]
     tsa_roots: Option<String>,
     /// DID of the node, or ID of the fleet [default: the one that the domain had at its first use]

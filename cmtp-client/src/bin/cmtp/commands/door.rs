@@ -146,7 +146,7 @@ struct KeepArgs {
     #[arg(long, value_name = "URL")]
     tsa: Option<Tsa>,
     /// Certificates of the authorities to trust, in PEM or DER. The door discards any other
-    /// timestamp, logs the cause and retries [default: trust is checked only by `cmtp verify`]
+    /// timestamp, logs the cause and retries [default: the system's, for an http URL on another machine]
     #[arg(long, value_name = "FILE", requires = "tsa")]
     tsa_roots: Option<String>,
     /// Minimum time between two requests to the authority, also for retries, such as 15s. The door

@@ -46,7 +46,7 @@ pub(crate) struct Stamp {
     #[arg(long, value_name = "URL", group = "action")]
     tsa: Option<Tsa>,
     /// Certificates of the authorities to trust, in PEM or DER. Any other timestamp is discarded
-    /// [default: trust is checked only by `cmtp verify`]
+    /// [default: the system's, for an http URL on another machine]
     #[arg(long, value_name = "FILE", conflicts_with = "extract")]
     tsa_roots: Option<String>,
     /// Write each timestamp of one FILE to this directory instead, as N.data and N.tsr, for `openssl ts`.
