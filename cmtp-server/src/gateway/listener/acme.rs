@@ -190,12 +190,9 @@ impl<'a> Issuer<'a> {
         };
         let chain = order::complete(&mut order, host, &key, self.certificates, retry_after).await?;
         self.check(host, &chain, &key)?;
-        // Another name must not close the former account before this revocation.
-        let _registration = self.registration.lock().await;
-        let replaced = fs::read_to_string(self.authority.file(host)).unwrap_or_default();
+        self.authority.keep_previous(host)?;
         // One file, so that a crash can't leave a certificate with another's key.
         self.authority.write(&self.authority.file(host), &(key.serialize_pem() + &chain))?;
-        self.revoke_former(host, &replaced).await;
         Ok(self.authority.load(host).map_err(HttpsError::from)?)
     }
 
@@ -272,7 +269,7 @@ impl<'a> Issuer<'a> {
         let (account, credentials) =
             created.map_err(|error| AcmeError::of_registration(error, binding.is_some()))?;
         let json = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
-        self.authority.keep_former_account();
+        self.authority.keep_former_account()?;
         self.authority.write(&file, &format!("{json}\n"))?;
         Ok(account)
     }

@@ -272,6 +272,10 @@ fn has_other_purpose(own: &CertificateDer<'_>) -> bool {
     matches!(verified, Some(Err(InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }))))
 }
 
+pub(super) fn has_expired(certificate: &CertificateDer<'_>) -> bool {
+    validity(certificate).is_some_and(|it| it.end < now_seconds())
+}
+
 /// Returns the validity in seconds since 1970. rustls reveals it only in its errors.
 fn validity(certificate: &CertificateDer<'_>) -> Option<Range<u64>> {
     let bound = |seconds| match verify(certificate, &RootCertStore::empty(), seconds)? {

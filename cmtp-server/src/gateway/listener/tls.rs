@@ -26,6 +26,8 @@ pub(crate) struct Tls {
     data: PathBuf,
     read_file: ReadFile,
     state: Mutex<State>,
+    /// The reason that a revocation is overdue.
+    revocation: Mutex<Option<String>>,
 }
 
 #[derive(Default)]
@@ -51,6 +53,7 @@ impl Tls {
             data: config.data.clone(),
             read_file,
             state: Mutex::default(),
+            revocation: Mutex::default(),
         }
     }
 
@@ -135,7 +138,8 @@ impl Tls {
         let failed = state.renewals.iter().filter_map(|(host, it)| {
             Some(format!("can't get a certificate for {host}: {}", it.error()?))
         });
-        failed.chain(self.certificates.warnings()).collect()
+        let revocation = self.revocation.lock().clone().filter(|_| state.authority().is_some());
+        failed.chain(revocation).chain(self.certificates.warnings()).collect()
     }
 
     fn held_back(&self, error: &str) -> String {
@@ -162,6 +166,7 @@ impl Tls {
         let issuer = &issuer;
         let mut attempts = FuturesUnordered::new();
         let mut running = BTreeSet::new();
+        let mut revoking = Box::pin(issuer.keep_revoking(&self.revocation));
         while let Some(due) = self.due(authority) {
             for host in due {
                 if running.len() < ORDERS_MAX && running.insert(host.clone()) {
@@ -176,6 +181,7 @@ impl Tls {
                     running.remove(&host);
                     self.record(authority, &host, result);
                 }
+                () = &mut revoking => {}
                 () = sleep(INTERVAL) => {}
             }
         }

@@ -141,8 +141,7 @@ fn a_certificate_is_issued_and_renewed_under_load() {
     node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
     until("a new account has a certificate", || (stamp() != before).then_some(()));
     assert_ne!(account(), stolen);
-    until("the old certificate is revoked", || logs(&node, "revoked the replaced certificate", 1));
-    assert!(!node.data().join("certificates/acme-account.former").exists());
+    until("the old account is closed", || logs(&node, "closed the former ACME account", 1));
 
     pebble.running.clear();
     node.kill();

@@ -351,6 +351,31 @@ fn only_a_closed_account_is_replaced() {
 }
 
 #[test]
+fn a_revocation_is_retried_after_a_restart_and_a_further_rotation() {
+    // [NKY-13]
+    let mut orders = Orders::new(&json!({}));
+    orders.start(&["shop.test"], &orders.acme());
+    orders.until_works("shop.test");
+    // The authority revokes, but its response is lost.
+    orders.inject(&json!({ "path": "/revoke-cert", "forward": true, "status": 502, "body": "" }));
+    for obtained in [2, 3] {
+        orders.node().cmtpd(&["keys", "rotate", "--now"]).succeeded();
+        until("the certificate is replaced", || {
+            (orders.log().matches("obtained a certificate").count() == obtained).then_some(())
+        });
+    }
+    until("a revocation fails", || orders.log().contains("can't revoke").then_some(()));
+    orders.node().kill();
+    orders.inject(&Value::Null);
+    orders.node().restart();
+    until("both accounts are closed", || {
+        (orders.log().matches("closed the former ACME account").count() == 2).then_some(())
+    });
+    assert_eq!(orders.log().matches("revoked the replaced certificate").count(), 2);
+    assert!(orders.works("shop.test"));
+}
+
+#[test]
 fn an_account_is_bound_to_the_operators() {
     // Its Base64 has the characters in which the two alphabets differ.
     let key = [0xfb, 0xff, 0xfe, 7].repeat(8);
