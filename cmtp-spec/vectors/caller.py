@@ -8,6 +8,7 @@ from reader import *
 
 HEADERS = list(_table("service-headers", "name"))
 TOLD, KEYS, SIGNATURE = HEADERS[:6], "cmtp-keys", "cmtp-signature"
+FULL = "cmtp-full-signature"
 CALLER, USER, PEER = "cmtp-caller", "cmtp-user", "cmtp-peer"
 NOTES = {
     "Told": ("BASIC", "what a node tells, and what a service takes from it", "NAT-23"),
@@ -41,6 +42,18 @@ def signed_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
     return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in signed_names(headers)]).encode() + H(payload).hex().encode()
 
 
+def full_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
+    names = sorted(name for name in headers if name not in (KEYS, SIGNATURE, FULL) and not name.startswith("Nats-"))
+    lines = [subject, H(payload).hex(), *(f"{name}: {headers[name]}" for name in names)]
+    require(not any("\n" in line for line in lines), "NAT-23", "a line feed in a header")
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+def signatures(key: bytes, use: str, subject: str, headers: dict[str, str], payload: bytes) -> dict[str, str]:
+    texts = {SIGNATURE: signed_text, FULL: full_text}
+    return {name: base64.b64encode(sign(key, use, text(subject, headers, payload))).decode() for name, text in texts.items()}
+
+
 def base64_of(text: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
@@ -51,14 +64,14 @@ def base64_of(text: str) -> bytes:
 def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at: int) -> dict[str, str]:
     """The caller's DID or the user's id, by the checks of a service that pins `node`."""
     require(CALLER not in headers or USER not in headers, "NAT-24", "both a caller and a user")
-    require(all(name in headers for name in [*signed_names(headers), KEYS, SIGNATURE]), "NAT-23", "a header is missing")
+    require(all(name in headers for name in [*signed_names(headers), KEYS, FULL]), "NAT-23", "a header is missing")
     require(headers["cmtp-node"] == did_of(node), "NAT-23", "another node")
     try:
         keys = KeyList.decode(base64_of(headers[KEYS]))
         keys.check(node)
     except Malformed as error:
         raise Malformed("NAT-23", str(error)) from None
-    text, signature = signed_text(subject, headers, payload), base64_of(headers[SIGNATURE])
+    text, signature = full_text(subject, headers, payload), base64_of(headers[FULL])
     require(any(_holds(key, use_of(headers), text, signature) for key in keys.valid("layer", at)), "NAT-23", "not signed by a layer key that is valid")
     require(at < int(headers["cmtp-deadline"]), "NAT-23", "its time is over")
     return {"user": headers[USER]} if USER in headers else {"caller": headers[CALLER]}
@@ -79,7 +92,7 @@ def run_sign(case: dict) -> dict:
     if "peer" in case:
         headers[PEER] = did_of(case["peer"])
     text = signed_text(case["subject"], headers, case["payload"])
-    return {"text": text.decode(), "headers": headers | {SIGNATURE: base64.b64encode(sign(case["seed"], use_of(headers), text)).decode()}}
+    return {"text": text.decode(), "headers": headers | signatures(case["seed"], use_of(headers), case["subject"], headers, case["payload"])}
 
 
 def run_check(case: dict) -> dict:
@@ -109,12 +122,11 @@ def make(File, key_list, seed, at: int):
     f.group("caller")
     signed = key_list().encode()
 
-    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, peer=None, user=None, **change) -> dict[str, str]:
-        headers = told(node, caller, id, "0xSW:orders:create", True, until) | ({PEER: peer} if peer else {})
+    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, peer=None, user=None, passed=None, **change) -> dict[str, str]:
+        headers = told(node, caller, id, "0xSW:orders:create", True, until) | ({PEER: peer} if peer else {}) | (passed or {})
         if user:
             headers = for_user(headers, user)
-        signature = sign(seed(key), use, signed_text(subject, headers, payload))
-        return headers | {KEYS: base64.b64encode(keys).decode(), SIGNATURE: base64.b64encode(signature).decode()} | {
+        return headers | {KEYS: base64.b64encode(keys).decode()} | signatures(seed(key), use, subject, headers, payload) | {
             name.replace("_", "-"): value for name, value in change.items()}
 
     def case(comment, flag, expect="valid", headers=None, subject="orders.create", payload=b"{}", at=at, node=node):
@@ -130,8 +142,16 @@ def make(File, key_list, seed, at: int):
     case("a write as a read", "Forged", "NAT-23", made(cmtp_action="read"))
     case("under another message id", "Forged", "NAT-23", made(cmtp_message_id="00" * 16))
     case("two values that changed places", "Forged", "NAT-23", made(cmtp_target="write", cmtp_action="0xSW:orders:create"))
-    case("another signature", "Forged", "NAT-23", made(cmtp_signature=base64.b64encode(bytes(64)).decode()))
-    case("no signature", "Forged", "NAT-23", {name: value for name, value in made().items() if name != SIGNATURE})
+    case("another signature", "Forged", "NAT-23", made(cmtp_full_signature=base64.b64encode(bytes(64)).decode()))
+    case("no signature", "Forged", "NAT-23", {name: value for name, value in made().items() if name != FULL})
+    passed = made(passed={"X-Tenant": "acme", "x-a": "1", "x-a-b": "", "x-b": "b\u00fccher"})
+    case("with the caller's headers", "Told", headers=passed)
+    case("with a header from the server", "Told", headers=passed | {"Nats-Request-Info": "{}"})
+    case("with a changed header", "Forged", "NAT-23", passed | {"X-Tenant": "other"})
+    case("with an added header", "Forged", "NAT-23", passed | {"if-match": "1"})
+    case("with a removed header", "Forged", "NAT-23", {name: value for name, value in passed.items() if name != "x-a"})
+    merged = {name: value for name, value in passed.items() if name != "x-a-b"} | {"x-a": "1\nx-a-b: "}
+    case("with two headers as one", "Text", "NAT-23", merged)
     case("no header at all", "Forged", "NAT-23", {})
     case("signed for another use", "Forged", "NAT-23", made(use="bus"))
     case("by a key that the list does not have", "OtherNode", "NAT-23", made(key="other"))

@@ -206,7 +206,7 @@ async fn plain_service_receives_the_caller_identity() {
     let forging = scene.call("0xS:orders:list", &fields).await;
     let told = headers(&forging);
     assert_eq!((told["cmtp-caller"].as_str(), told["x-trace"].as_str()), (caller.as_str(), "1"));
-    assert_eq!(told.len(), 9, "{told:?}");
+    assert_eq!(told.len(), 10, "{told:?}");
     // A route may omit the signature.
     let bare = scene.call("0xS:bare", &[]).await;
     let told = headers(&bare);
@@ -219,7 +219,10 @@ async fn plain_service_receives_the_caller_identity() {
     };
     let mut late = asked(&message);
     late["at"] = (headers(&message)["cmtp-deadline"].parse::<u64>().unwrap() + 1).into();
+    let mut other_trace = asked(&forging);
+    other_trace["headers"]["x-trace"] = "2".into();
     let cases = [
+        (other_trace, FORGED),
         (changed("/headers/cmtp-keys", "AAAA"), FORGED),
         (changed("/headers/cmtp-keys", "é"), FORGED),
         (asked(&message), &caller),
@@ -228,7 +231,7 @@ async fn plain_service_receives_the_caller_identity() {
         (changed("/payload", "00"), FORGED),
         (changed("/subject", "x"), FORGED),
         (changed("/headers/cmtp-caller", &node), FORGED),
-        (changed("/headers/cmtp-signature", "A"), FORGED),
+        (changed("/headers/cmtp-full-signature", "A"), FORGED),
         (changed("/headers/cmtp-deadline", "never"), FORGED),
         (changed("/headers/cmtp-target", "0xS:a\n"), "not in the node's format"),
         (changed("/headers/cmtp-node", &caller), "from another node"),
@@ -265,20 +268,29 @@ async fn documented_services_greet_the_caller() {
     let home = Home::new();
     for start in [Packages::python_greeter, Packages::javascript_greeter] {
         let server = NatsServer::start();
-        let route = "[[route]]\ntarget = \"0xS:greet\"\nto = \"nats:greeter.hello\"";
+        let route = "[[route]]\ntarget = \"0xS:greet\"\nto = \"nats:greeter.hello\"\n\
+                     headers = [\"X-Tenant\", \"x-empty\"]";
         let node = Node::start(&format!("bus = \"nats={}\"\n{route}", server.url));
         let _greeter = start(&packages, &server, &node);
         let token = node.grant(&home.did, &["--read", "0xS:greet"]);
-        let output = home.cmtp(["call", &node.url("0xS:greet"), "--token", &token, "--data", "x"]);
+        let client = async_nats::connect(&server.url).await.unwrap();
+        let mut seen = client.subscribe("greeter.hello").await.unwrap();
+        round_trip(&client).await;
+        let call = ["call", &node.url("0xS:greet"), "--token", &token, "--data", "x"];
+        let passed = ["-H", "x-tenant: bücher", "-H", "x-empty:", "-H", "content-type: text/plain"];
+        let output = home.cmtp([&call[..], &passed].concat());
         assert_eq!(output.succeeded().out(), format!("Hello, {}!", home.did));
 
-        // Another NATS client calls without headers, and then in the caller's name.
-        let client = async_nats::connect(&server.url).await.unwrap();
+        // [NAT-23] Another NATS client calls without headers, in the caller's name, and with a changed copy.
+        let mut copied = seen.next().await.unwrap().headers.unwrap();
+        drop(seen);
+        copied.insert("X-Tenant", "other");
         let mut forged = HeaderMap::new();
         forged.insert("cmtp-node", node.did.as_str());
         forged.insert("cmtp-caller", home.did.as_str());
-        for headers in [HeaderMap::new(), forged] {
-            let request = async_nats::Request::new().headers(headers).timeout(None);
+        for headers in [HeaderMap::new(), forged, copied] {
+            let request =
+                async_nats::Request::new().payload("x".into()).headers(headers).timeout(None);
             let reply = client.send_request("greeter.hello", request).await.unwrap();
             assert_eq!(self::headers(&reply)["Nats-Service-Error-Code"], "403");
         }

@@ -26,7 +26,7 @@ export interface Middleware {
 /** The part of the NATS client's `ServiceMsg` that the middleware uses. */
 export interface Request {
   subject: string;
-  headers?: { has(name: string): boolean; get(name: string): string | undefined };
+  headers?: Iterable<[string, string | string[]]> & { has(name: string): boolean; get(name: string): string | undefined };
   data: Uint8Array;
   respondError(code: number, description: string): unknown;
 }

@@ -11,8 +11,8 @@ export function requireCaller({ node } = { node: "" }) {
 
   /** @type {import("./nats.js").Middleware["verify"]} */
   function verify(subject, headers, data) {
-    if (!headers?.has("cmtp-signature")) {
-      throw new VerificationError("the request is not signed; call through the node, on a route without `sign = false`");
+    if (!headers?.has("cmtp-full-signature")) {
+      throw new VerificationError("the request is not signed; call through a current node, on a route without `sign = false`");
     }
     /** @param {string} name */
     const value = (name) => headers.get(`cmtp-${name}`) ?? "";
@@ -21,18 +21,19 @@ export function requireCaller({ node } = { node: "" }) {
     }
     // [NAT-24] A user's request has `cmtp-user` in place of `cmtp-caller`, and the use `user`.
     const use = headers.has("cmtp-user") ? "user" : "caller";
-    const values = ["node", use, "message-id", "target", "action", "deadline", ...(headers.has("cmtp-peer") ? ["peer"] : [])].map(value);
-    // With a line feed in a value, two requests would have the same text.
-    if (!values.every((it) => VALUE.test(it)) || (use === "user" && headers.has("cmtp-caller"))) {
-      throw new VerificationError("the request's headers are not in the node's format");
+    // [NAT-23] The signature covers the subject, the payload's digest and the headers.
+    const lines = [subject, createHash("sha256").update(data).digest("hex")];
+    for (const [name, values] of [...headers].sort(([one], [other]) => (one < other ? -1 : 1))) {
+      if (!UNSIGNED.test(name)) lines.push(...[values].flat().map((it) => `${name}: ${it}`));
     }
-    // [NAT-23] The signature covers the subject, these values and the payload's digest.
-    const text = Buffer.from([subject, ...values, createHash("sha256").update(data).digest("hex")].join("\n"));
-    const signature = Buffer.from(value("signature"), "base64");
+    // With a line feed in a header, two requests would have the same text.
+    if (lines.some((it) => it.includes("\n"))) throw new VerificationError("the request's headers are not in the node's format");
+    const text = Buffer.from(`${lines.join("\n")}\n`);
+    const signature = Buffer.from(value("full-signature"), "base64");
     const now = Date.now() * 1000;
     keys.update(Buffer.from(value("keys"), "base64"));
     if (!keys.validAt(now).some((key) => hasSigned(key, use, text, signature))) {
-      throw new VerificationError("the signature is not the node's, or the request was changed on its way");
+      throw new VerificationError("the signature is not the node's, or the request was changed");
     }
     const deadline = Number(value("deadline"));
     if (now >= deadline) throw new VerificationError("the request has expired; check the clocks of the node and the service");
@@ -69,4 +70,4 @@ export function requireCaller({ node } = { node: "" }) {
   return Object.assign(wrap, { verify });
 }
 
-const VALUE = /^[ -~]+$/;
+const UNSIGNED = /^Nats-|^cmtp-(keys|signature|full-signature)$/;

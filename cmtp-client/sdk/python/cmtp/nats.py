@@ -82,34 +82,34 @@ class RequireCaller:
 
     def verify(self, subject: str, headers: Mapping[str, str] | None, data: bytes) -> Caller:
         """Returns the caller of any NATS message. Raises `cmtp.VerificationError` if it is forged or has expired."""
-        if not headers or "cmtp-signature" not in headers:
-            raise VerificationError("the request is not signed; call through the node, on a route without `sign = false`")
+        if not headers or "cmtp-full-signature" not in headers:
+            raise VerificationError("the request is not signed; call through a current node, on a route without `sign = false`")
         if headers.get("cmtp-node") != self._node:
             raise VerificationError("the request is from another node; compare the service's DID for it with `cmtpd did`")
         # [NAT-24] A user's request has `cmtp-user` in place of `cmtp-caller`, and the use `user`.
         use = "user" if "cmtp-user" in headers else "caller"
-        names = ["node", use, "message-id", "target", "action", "deadline", *(["peer"] if "cmtp-peer" in headers else [])]
-        values = {name: headers.get(f"cmtp-{name}", "") for name in names}
-        # With a line feed in a value, two requests would have the same text.
-        if not all(map(_VALUE.fullmatch, values.values())) or (use == "user" and "cmtp-caller" in headers):
+        # [NAT-23] The signature covers the subject, the payload's digest and the headers.
+        names = sorted(name for name in headers if not _UNSIGNED.match(name))
+        lines = [subject, hashlib.sha256(data).hexdigest(), *(f"{name}: {headers[name]}" for name in names)]
+        # With a line feed in a header, two requests would have the same text.
+        if any("\n" in line for line in lines):
             raise VerificationError("the request's headers are not in the node's format")
-        # [NAT-23] The signature covers the subject, these values and the payload's digest.
-        text = "\n".join([subject, *values.values(), hashlib.sha256(data).hexdigest()]).encode()
-        signature = _from_base64(headers["cmtp-signature"])
+        text = "".join(f"{line}\n" for line in lines).encode(errors="surrogatepass")
+        signature = _from_base64(headers["cmtp-full-signature"])
         now = time.time_ns() // 1000
         self._keys.update(_from_base64(headers.get("cmtp-keys", "")))
         if not any(_has_signed(key, use, text, signature) for key in self._keys.valid_at(now)):
-            raise VerificationError("the signature is not the node's, or the request was changed on its way")
-        deadline = int(values["deadline"])
+            raise VerificationError("the signature is not the node's, or the request was changed")
+        deadline = int(headers["cmtp-deadline"])
         if now >= deadline:
             raise VerificationError("the request has expired; check the clocks of the node and the service")
         return Caller(
-            caller=values[use],
-            user=values.get("user"),
-            peer=values.get("peer"),
-            target=values["target"],
-            action=values["action"],
-            message_id=values["message-id"],
+            caller=headers[f"cmtp-{use}"],
+            user=headers.get("cmtp-user"),
+            peer=headers.get("cmtp-peer"),
+            target=headers["cmtp-target"],
+            action=headers["cmtp-action"],
+            message_id=headers["cmtp-message-id"],
             deadline=deadline / 1_000_000,
         )
 
@@ -157,7 +157,7 @@ def _from_base64(text: str) -> bytes:
         return b""
 
 
-_VALUE = re.compile("[ -~]+")
+_UNSIGNED = re.compile(r"Nats-|cmtp-(keys|signature|full-signature)\Z")
 _BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 _LIST_HEAD = struct.Struct(">32sQB")
 _LIST_ROW = struct.Struct(">B32sQQ")

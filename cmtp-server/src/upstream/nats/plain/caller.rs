@@ -1,5 +1,6 @@
 //! Caller headers for plain services, and the signature that proves they come from the node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_nats::header::{HeaderMap, HeaderName, HeaderValue, IntoHeaderValue};
@@ -25,7 +26,7 @@ impl CallerSigner {
 
 impl CallerHeaders<'_> {
     /// [NAT-23] Sets each header once, replacing any existing value. If `signer` is given, also signs
-    /// the headers together with `subject` and `payload`. `user` is the id of a door's user.
+    /// all of `headers` together with `subject` and `payload`. `user` is the id of a door's user.
     pub(crate) fn insert_into(
         &self,
         headers: &mut HeaderMap,
@@ -34,7 +35,7 @@ impl CallerHeaders<'_> {
         user: Option<&str>,
         signer: Option<&CallerSigner>,
     ) {
-        let mut caller_headers = Vec::with_capacity(8);
+        let mut caller_headers: Vec<(&'static str, String)> = Vec::with_capacity(8);
         self.for_each(|name, value| match user {
             // [NAT-24] It MUST have the header `cmtp-user` in place of `cmtp-caller`.
             Some(user) if name == headers::CALLER => {
@@ -42,25 +43,38 @@ impl CallerHeaders<'_> {
             }
             _ => caller_headers.push((name, value.to_owned())),
         });
-        if let Some(CallerSigner { keys, list }) = signer {
-            let text = signed_text(subject, &caller_headers, payload);
-            let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
-            let signature = keys.layer_key().sign(purpose, text.as_bytes());
-            headers.insert(HeaderName::from_static(headers::KEYS), list.clone());
-            headers
-                .insert(HeaderName::from_static(headers::SIGNATURE), BASE64.encode(&signature.0));
+        for (name, value) in &caller_headers {
+            headers.insert(HeaderName::from_static(name), value.as_str());
         }
-        for (name, value) in caller_headers {
-            headers.insert(HeaderName::from_static(name), value);
-        }
+        let Some(CallerSigner { keys, list }) = signer else { return };
+        let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
+        let sign = |text: String| BASE64.encode(&keys.layer_key().sign(purpose, text.as_bytes()).0);
+        let digest = HEXLOWER.encode(&Digest::of(payload).0);
+        let full_signature = sign(full_text(subject, headers, &digest));
+        let signature = sign(signed_text(subject, &caller_headers, &digest));
+        headers.insert(HeaderName::from_static(headers::KEYS), list.clone());
+        headers.insert(HeaderName::from_static(headers::SIGNATURE), signature);
+        headers.insert(HeaderName::from_static(headers::FULL_SIGNATURE), full_signature);
     }
 }
 
 /// Builds the text to sign. The subject and the values contain no line feeds.
-fn signed_text(subject: &str, caller_headers: &[(&str, String)], payload: &[u8]) -> String {
+fn signed_text(subject: &str, caller_headers: &[(&str, String)], digest: &str) -> String {
     let values = caller_headers.iter().map(|(_, value)| value.as_str());
-    let lines: Vec<&str> = [subject].into_iter().chain(values).collect();
-    format!("{}\n{}", lines.join("\n"), HEXLOWER.encode(&Digest::of(payload).0))
+    let lines: Vec<&str> = [subject].into_iter().chain(values).chain([digest]).collect();
+    lines.join("\n")
+}
+
+/// Builds the text that covers every header. Clients trim the values that they receive.
+fn full_text(subject: &str, headers: &HeaderMap, digest: &str) -> String {
+    let named = headers.iter().map(|(name, values)| (AsRef::<str>::as_ref(name), values));
+    let mut text = format!("{subject}\n{digest}\n");
+    for (name, values) in BTreeMap::from_iter(named) {
+        for value in values {
+            text.extend([name, ": ", value.as_str().trim_ascii(), "\n"]);
+        }
+    }
+    text
 }
 
 #[cfg(test)]
