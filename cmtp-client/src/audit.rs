@@ -66,6 +66,7 @@ pub use crate::audit::text::record_links;
 pub use crate::audit::verdict::{AuditVerdict, ReportCheck};
 use crate::audit::workers::{Batch, Workers};
 use crate::home::Home;
+use crate::trust::known_keys::KnownKeys;
 use crate::trust::known_nodes::KnownNodes;
 #[doc(hidden)]
 pub use crate::trust::known_rosters::roster_file;
@@ -111,6 +112,15 @@ impl AuditOptions {
         let named = self.policy.iter().flat_map(|policy| &policy.logs);
         let mut keys = self.log_key.iter().chain(named);
         keys.any(|key| key.name() == checkpoint.untrusted().origin)
+    }
+
+    /// Returns the key lists of `node` in the home directory that declare a theft.
+    fn thefts(&self, node: &PublicKey) -> Result<Vec<Arc<Verified<KeyList>>>, AuditError> {
+        let Some(home) = &self.home else { return Ok(Vec::new()) };
+        let known = KnownKeys::in_home(home).all();
+        let mut known = known.map_err(|source| AuditError::Io { path: home.file(""), source })?;
+        known.retain(|it| it.root == *node && declares_theft(it));
+        Ok(known)
     }
 
     fn context(&self, node: &PublicKey) -> Result<Context, AuditError> {
@@ -162,6 +172,9 @@ pub struct Audit {
     history: History,
     listed: Listed,
     context: Context,
+    /// The node's known key lists that declare a theft.
+    thefts: Vec<Arc<Verified<KeyList>>>,
+    skips_commits: bool,
     is_log_trusted: bool,
     is_finished: bool,
 }
@@ -197,7 +210,6 @@ impl Audit {
                 }
             }
         }
-        let journal = if options.log_only { journal.entries_only() } else { journal };
         if is_archive || !is_locked_by_node(folder) {
             auditor = auditor.of_copy();
         }
@@ -254,6 +266,13 @@ impl Audit {
             auditor.runs(Check::Writes);
         }
         let home = options.home.as_ref();
+        let thefts = options.thefts(&node)?;
+        thefts.iter().for_each(|it| auditor.expect_marks(it));
+        // [AUD-36] After a theft, only the commits show who wrote an archive.
+        let is_stolen = !thefts.is_empty() || auditor.keys().is_some_and(declares_theft);
+        let is_keyless = journal.as_ref().is_some_and(|it| !it.has_keys());
+        let skips_commits = options.log_only && !(is_stolen && is_keyless);
+        let journal = journal.map(|it| if skips_commits { it.entries_only() } else { it });
         let accepted = home.map(|it| checkpoints::accepted(it, &node)).transpose()?.flatten();
         auditor.accept_losses(accepted.map_or(0, |(number, _)| number));
         let stored = home.map(|it| checkpoints::load(it, &node)).transpose()?.unwrap_or_default();
@@ -298,6 +317,8 @@ impl Audit {
             history,
             listed: Listed::default(),
             context,
+            thefts,
+            skips_commits,
             is_log_trusted,
             is_finished: false,
         };
@@ -346,7 +367,7 @@ impl Audit {
     ) -> Result<bool, AuditError> {
         while !self.is_finished {
             match self.check_in_parallel(&mut check)? {
-                Next::Commit(commit) if self.context.log_only => {
+                Next::Commit(commit) if self.skips_commits => {
                     let entries: Vec<_> =
                         commit.pieces.iter().map(|piece| piece.entry.to_bytes()).collect();
                     self.check_entries(&entries)?;
@@ -396,7 +417,7 @@ impl Audit {
         let next = loop {
             match self.journal.as_mut().map(Journal::read) {
                 Some(Ok(Next::Commit(commit)))
-                    if !self.context.log_only && !Lookahead::ends_at(&commit) =>
+                    if !self.skips_commits && !Lookahead::ends_at(&commit) =>
                 {
                     if let Some(batch) = workers.push(*commit, &self.auditor) {
                         self.check_batch(batch, check)?;
@@ -468,6 +489,10 @@ impl Audit {
         }
         Ok(())
     }
+}
+
+fn declares_theft(keys: &Verified<KeyList>) -> bool {
+    keys.marks().next().is_some()
 }
 
 /// Passes the previously seen checkpoints and the log's current one to the auditor.

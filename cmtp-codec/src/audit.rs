@@ -175,18 +175,27 @@ impl Auditor {
     /// Sets the key list to use until the log records one.
     pub fn begin_with_keys(&mut self, keys: Verified<KeyList>) {
         if keys.root == self.node {
-            // [AUD-13] The log's tree hash at each mark's size MUST equal the mark's hash.
-            for mark in keys.keys.iter().filter(|listed| listed.key_use == KeyUse::MARK) {
-                self.tree.add_mark(
-                    TreeHead { size: mark.not_before, root: Digest(mark.key.0) },
-                    mark.not_after,
-                );
-            }
+            self.expect_marks(&keys);
             self.keys = Some(Arc::new(keys));
             self.discard_verified();
         } else {
             self.find(Finding::of_log(What::BadKeyList));
         }
+    }
+
+    /// [AUD-13] Compares the entries with the marks of `keys`, as far as the log's last list has them too.
+    pub fn expect_marks(&mut self, keys: &Verified<KeyList>) {
+        for mark in keys.keys.iter().filter(|listed| listed.key_use == KeyUse::MARK) {
+            self.tree.add_mark(
+                TreeHead { size: mark.not_before, root: Digest(mark.key.0) },
+                mark.not_after,
+            );
+        }
+    }
+
+    /// Returns the key that signed the last commit, if commits are checked.
+    pub fn sealer(&self) -> Option<PublicKey> {
+        self.summary.checks.contains(&Check::Commits).then_some(self.sealer)
     }
 
     /// Returns the key list currently in force.
@@ -404,7 +413,9 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::OtherKeyList));
         }
         self.summary.entries = self.next;
-        self.findings.extend(self.tree.mark_findings());
+        if let Some(keys) = &self.keys {
+            self.findings.extend(self.tree.mark_findings(keys));
+        }
         self.summary.root = Some(self.tree.root());
         self.summary.open = self.messages.open();
         let findings = self.findings();

@@ -6,7 +6,7 @@ use cmtp_base::text::format_duration;
 use cmtp_codec::audit::{Auditor, Finding, Summary, What};
 use cmtp_codec::log::{Checkpoint, Policy, SignedCheckpoint, VerifierKey, parse_log_origin};
 
-use crate::audit::{Audit, AuditError, AuditReport, Journal};
+use crate::audit::{Audit, AuditError, AuditReport, Journal, declares_theft};
 
 impl Audit {
     /// Audits the rest, and returns the verdict with its gaps and caveats. `now` is in microseconds since 1970.
@@ -22,6 +22,13 @@ impl Audit {
         }
         self.check_end(now)?;
         let keys = self.auditor.keys().cloned();
+        let is_witnessed = self.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
+        // [AUD-36] The thief of a layer key has the log key too.
+        let mut lists = self.thefts.iter().map(|it| &**it).chain(&keys);
+        let may_be_forged = match self.auditor.sealer() {
+            Some(key) => lists.any(|it| it.is_marked(&key)),
+            None => !is_witnessed && !self.is_log_trusted && lists.any(declares_theft),
+        };
         let (summary, findings) = self.auditor.finish(now);
         self.listed.add_findings(&findings);
         Ok(AuditReport {
@@ -33,7 +40,8 @@ impl Audit {
             findings: self.listed.findings,
             time: now,
             is_trusted: self.context.is_node_trusted || self.is_log_trusted,
-            is_witnessed: self.policy.as_ref().is_some_and(Policy::asks_for_witnesses),
+            is_witnessed,
+            may_be_forged,
             skipped: self.listed.skipped,
             context: self.context,
         })

@@ -41,6 +41,8 @@ pub struct AuditReport {
     pub is_trusted: bool,
     /// Whether the checkpoint needed a quorum of witnesses.
     pub is_witnessed: bool,
+    /// Whether stolen keys could have signed all of it. If so, do not [`keep`](super::keep) the checkpoint.
+    pub may_be_forged: bool,
     pub(super) skipped: Skipped,
     pub(super) context: Context,
 }
@@ -129,7 +131,7 @@ impl AuditReport {
     /// [AUD-23] Returns the checkpoint to pass to [`keep_loss`](super::keep_loss), if the user can accept a restore
     /// or a lost node.
     pub fn acceptable_loss(&self) -> Option<&SignedCheckpoint> {
-        let checkpoint = self.checkpoint.as_ref()?;
+        let checkpoint = self.checkpoint.as_ref().filter(|_| !self.may_be_forged)?;
         let number = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
         // A checkpoint with a higher number would accept future losses too.
         let last = self.summary.restores.last();

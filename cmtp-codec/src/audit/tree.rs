@@ -7,6 +7,7 @@ use cmtp_spec::EntryType;
 use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::preamble::Preamble;
 use crate::hash::Digest;
+use crate::keylist::{KeyList, Mark};
 use crate::log::{Levels, Tile};
 
 /// The size and hash of a Merkle tree.
@@ -124,12 +125,17 @@ impl TreeCheck {
 
     /// Adds a mark, which ends keys at `not_after`.
     pub(crate) fn add_mark(&mut self, head: TreeHead, not_after: u64) {
-        self.marks.push(MarkedHead { head, not_after, differs: false });
+        if !self.marks.iter().any(|it| it.head == head && it.not_after == not_after) {
+            self.marks.push(MarkedHead { head, not_after, differs: false });
+        }
     }
 
-    /// [AUD-13] Reports the marks since the last restore that do not match the entries.
-    pub(crate) fn mark_findings(&self) -> impl Iterator<Item = Finding> {
-        let wrong = self.marks.iter().filter(|mark| mark.differs);
+    /// [AUD-13] Reports the marks of `keys` since the last restore that do not match the entries.
+    pub(crate) fn mark_findings(&self, keys: &KeyList) -> impl Iterator<Item = Finding> {
+        let wrong = self.marks.iter().filter(move |it| {
+            let mark = Mark { size: it.head.size, root: it.head.root };
+            it.differs && keys.keys.contains(&KeyList::mark(mark, it.not_after))
+        });
         wrong
             .map(|mark| Finding::of_log(What::OtherRoot { size: mark.head.size, by: RootOf::Kept }))
     }

@@ -227,9 +227,54 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
 }
 
 #[test]
+fn an_auditor_who_knows_of_a_theft_does_not_follow_the_stolen_copy() {
+    // [AUD-36]
+    let config = "[log]\ninterval-ms = 20\n";
+    let mut node = Node::start(config);
+    let auditor = Home::empty();
+    let (did, stolen) = (node.did.clone(), auditor.file("stolen"));
+    let audit = |source: &Path, options: &[&str]| {
+        let arguments = ["audit", "verify", source.to_str().unwrap(), "--pin", &did, "--json"];
+        auditor.cmtp([&arguments[..], options].concat())
+    };
+    let export = |node: &Node, name: &str| {
+        let archive = auditor.file(name);
+        let paths = [node.data(), archive.as_path()].map(|it| it.to_str().unwrap());
+        auditor.cmtp(["audit", "export", paths[0], paths[1]]).succeeded();
+        archive
+    };
+    node.stop();
+    copy(node.data(), &stolen);
+    node.restart();
+    rotate(&node);
+    witness::until("the node has new keys", || node.log().contains("new key list").then_some(()));
+    node.stop();
+    audit(node.data(), &[]).succeeded();
+
+    // The copy continues with the old keys, beyond the end of the node's log.
+    let mut other = Node::start_in(&stolen, config, &[]);
+    let caller = Home::new();
+    let token = other.grant(&caller.did, &["--read", "0xS:**"]);
+    for _ in 0..4 {
+        caller.cmtp(["call", &other.url("0xS:echo"), "--token", &token]).succeeded();
+    }
+    other.stop();
+    let forged = export(&other, "forged");
+    let log_only = &["--log-only"][..];
+    for (source, options) in [(&stolen, &[][..]), (&stolen, log_only), (&forged, log_only)] {
+        // An auditor who has only the key list, and no checkpoint that conflicts with the copy.
+        auditor.cmtp(["audit", "accept", &did]);
+        let output = audit(source, options);
+        assert_eq!(output.exited(5).json()["reasons"][0], "stolen-key");
+        audit(node.data(), &[]).succeeded();
+    }
+    audit(&export(&node, "genuine"), log_only).succeeded();
+}
+
+#[test]
 fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     // [AUD-2] [NKY-5]
-    let node = Node::start("");
+    let mut node = Node::start("");
     let home = Home::new();
     let call = || {
         let (url, file) = (node.url("0xS:echo"), home.file("saved.cmtp"));
@@ -252,6 +297,8 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     assert_eq!(call().unwrap(), replaced);
     fs::rename(elsewhere.join("online.keys"), node.data().join("online.keys")).unwrap();
     witness::until("a new key seals", || call().filter(|sealer| *sealer != replaced));
+    // The last checkpoint then covers the new keys.
+    node.stop();
 
     let archive = home.file("archive");
     let archive = archive.to_str().unwrap();

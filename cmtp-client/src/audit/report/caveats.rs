@@ -35,6 +35,7 @@ impl AuditReport {
     pub fn caveats(&self) -> Vec<Caveat> {
         let summary = &self.summary;
         let mut all = Vec::from_iter(self.trust());
+        all.extend(self.theft());
         all.extend(self.fleet_state());
         all.extend(self.end());
         all.extend(self.log());
@@ -69,6 +70,13 @@ impl AuditReport {
             ),
         };
         Some(Caveat::new(&text).decides("untrusted", true))
+    }
+
+    /// [AUD-36]
+    fn theft(&self) -> Option<Caveat> {
+        let text = "only keys that were declared stolen have signed it, so a thief could have written it; audit \
+                    an archive from after the rotation";
+        self.may_be_forged.then(|| Caveat::new(text).decides("stolen-key", true))
     }
 
     /// [FLT-9] [AUD-23]
@@ -209,7 +217,7 @@ impl AuditReport {
     }
 
     fn acceptance(&self, is_open: bool) -> String {
-        match is_open && self.is_trusted && self.summary.findings == 0 {
+        match is_open && self.is_trusted && !self.may_be_forged && self.summary.findings == 0 {
             true => format!(
                 "; once the operator has explained it, run: cmtp audit accept {}",
                 self.node

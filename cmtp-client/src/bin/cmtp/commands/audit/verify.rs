@@ -333,7 +333,9 @@ impl Verify {
             return Ok(Err(failure));
         }
         // Only a checkpoint without findings, from a trusted node, becomes the next audit's baseline.
-        if let Some((home, checkpoint)) = home.zip(result.checkpoint.as_ref()) {
+        // [AUD-36] A thief's would put the node in the wrong.
+        let baseline = result.checkpoint.as_ref().filter(|_| !result.may_be_forged);
+        if let Some((home, checkpoint)) = home.zip(baseline) {
             let end = result.summary.period.end;
             let mut stored =
                 keep(home, &node, checkpoint).and_then(|()| keep_end(home, &node, checkpoint, end));
