@@ -2,6 +2,7 @@
 
 import { once } from "node:events";
 import net from "node:net";
+import { PassThrough } from "node:stream";
 import { pipeline } from "node:stream/promises";
 
 import { Exit, Fatal, describe, retry } from "./failure.js";
@@ -15,15 +16,16 @@ import { Exit, Fatal, describe, retry } from "./failure.js";
  * @param {Corestore} store
  * @param {Buffer} topic The drive's discovery key.
  * @param {NetworkOptions} options
+ * @param {() => Promise<void>} [beforeSend] Bytes for a TCP peer wait for a call of it.
  */
-export async function joinPeers(store, topic, options) {
+export async function joinPeers(store, topic, options, beforeSend) {
   if (options.swarm) await joinSwarm(store, topic);
   // Peers that call may leave at any time, so their errors are not reported.
-  const server = net.createServer((socket) => replicate(socket, store.replicate(false)).catch(() => {}));
+  const server = net.createServer((socket) => replicate(socket, store.replicate(false), beforeSend).catch(() => {}));
   server.maxConnections = CONNECTIONS_MAX;
   const address = await listen(server, options.listen);
   for (const peer of options.peers) {
-    retry(`peer ${format(peer)}`, () => replicate(net.connect(peer), store.replicate(true)));
+    retry(`peer ${format(peer)}`, () => replicate(net.connect(peer), store.replicate(true), beforeSend));
   }
   return address;
 }
@@ -46,12 +48,20 @@ export async function listen(server, address) {
 /**
  * @param {net.Socket} socket
  * @param {import("node:stream").Duplex} stream
+ * @param {() => Promise<void>} [beforeSend]
  */
-function replicate(socket, stream) {
+function replicate(socket, stream, beforeSend) {
   socket.setNoDelay();
   // A socket's own timeout would count the keep-alives that this side sends.
   const silence = setTimeout(() => socket.destroy(new Error("the peer is silent")), SILENCE_MAX_MS);
-  const replicated = pipeline(socket, stream, socket);
+  /** @param {AsyncIterable<Buffer>} batches */
+  async function* send(batches) {
+    for await (const batch of batches) {
+      await beforeSend?.();
+      yield batch;
+    }
+  }
+  const replicated = pipeline(socket, stream, new PassThrough({ highWaterMark: BATCH_BYTES }), send, socket);
   socket.on("data", () => silence.refresh());
   return replicated.finally(() => {
     clearTimeout(silence);
@@ -79,6 +89,8 @@ function format({ host, port }) {
   return net.isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
+/** The messages that gather during one sync share the next. */
+const BATCH_BYTES = 256 << 10;
 const CONNECTIONS_MAX = 256;
 /** Hypercore sends a keep-alive every 5 seconds. */
 const SILENCE_MAX_MS = 60_000;

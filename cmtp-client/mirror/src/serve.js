@@ -7,6 +7,7 @@ import Hyperdrive from "hyperdrive";
 
 import { Catalog } from "./catalog.js";
 import { followChannel } from "./channel.js";
+import { syncStore } from "./durable.js";
 import { retry } from "./failure.js";
 import { LogCopy } from "./log.js";
 import { joinPeers } from "./network.js";
@@ -31,7 +32,7 @@ export async function serve(store, options, announce) {
   await drive.ready();
   const catalog = await Catalog.open(store, drive, did);
   // Peers are served before the node is contacted, because it may be gone.
-  const listen = await joinPeers(store, drive.core.discoveryKey, options.network);
+  const listen = await joinPeers(store, drive.core.discoveryKey, options.network, await syncStore(data));
   announce({ key: drive.core.key.toString("hex"), listen });
 
   const source = new Source({ url, did, http, scratch });

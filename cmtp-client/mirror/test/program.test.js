@@ -95,6 +95,46 @@ test("a node cannot fill the disk by skipping event numbers", async (t) => {
   assert.equal(events.length, 1);
 });
 
+test("a power cut loses no block that a peer has", async (t) => {
+  const world = await World.create(t, ["0xE:notices"]);
+  // Notes how much of each write-ahead log is synced.
+  const disk = `
+    const fs = require("node:fs"), open = fs.promises.open;
+    fs.promises.open = async (file, ...more) => {
+      const handle = await open(file, ...more), sync = handle.sync;
+      if (file.endsWith(".log")) handle.sync = async () => {
+        const { size } = await handle.stat();
+        await sync.call(handle);
+        fs.appendFileSync("synced", file + " " + size + "\\n");
+      };
+      return handle;
+    };`;
+  fs.writeFileSync(world.path("disk.cjs"), disk);
+  fs.writeFileSync(world.path("synced"), "");
+  world.mirrorUser.NODE_OPTIONS = `--require ${world.path("disk.cjs")}`;
+  const args = ["--channel", "notices", "--public-for-ever"];
+  const mirror = await world.serve(args);
+  const peer = await Peer.open(world, mirror);
+  const events = await peer.channel("notices");
+  await world.publish("notices", 3);
+  await world.until(() => events.length === 3);
+  await mirror.kill();
+  await world.node.kill();
+
+  const synced = fs.readFileSync(world.path("synced"), "utf8").split("\n").map((line) => line.split(" "));
+  for (const name of fs.readdirSync(world.path("mirror/cores/db")).filter((it) => it.endsWith(".log"))) {
+    const sizes = synced.filter(([file]) => file.endsWith(name)).map(([, size]) => Number(size));
+    fs.truncateSync(world.path(`mirror/cores/db/${name}`), Math.max(0, ...sizes));
+  }
+  const restarted = await world.serve(args);
+  assert.equal(restarted.key, mirror.key);
+  const late = await Peer.open(world, restarted);
+  assert.ok(late.drive.version >= peer.drive.version);
+  const kept = await late.channel("notices");
+  await kept.update({ wait: true });
+  assert.equal(kept.length, 3);
+});
+
 test("tiles are named as in C2SP tlog-tiles", () => {
   const names = (known, size) => [...addedTiles(known, size)].map((tile) => tile.name.slice("tile/".length));
   assert.deepEqual(names(5, 5), []);
