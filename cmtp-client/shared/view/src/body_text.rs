@@ -24,6 +24,7 @@ pub(crate) use crate::body_text::embedded::{
     any_embedded, has_unread_layer, without_escapes, without_markup,
 };
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
+pub(crate) use crate::body_text::events::{EVENT_MAX, Joiner};
 use crate::body_text::events::{Events, Guess};
 pub use crate::body_text::parts::BodyPart;
 pub(crate) use crate::body_text::parts::{Envelope, HEADERS_END, has_transfer_encoding, messages};

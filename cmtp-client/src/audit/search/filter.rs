@@ -54,7 +54,7 @@ pub struct Filter {
     #[arg(long, value_name = "ID", value_parser = text::id_digits)]
     pub id: Option<String>,
     /// Only requests with this text in a path, query, header, body or WebSocket message of either
-    /// side. Compression, escapes and Base64 are decoded, and server-sent events are joined.
+    /// side. Compression, escapes and Base64 are decoded, and events and messages are joined.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub text: Option<String>,
     /// Let --text match in upper and lower case.

@@ -36,6 +36,50 @@ fn search_finds_masked_text_and_text_that_spans_entries() {
 }
 
 #[test]
+fn erasure_finds_text_that_is_split_over_messages() {
+    // [ERA-10]
+    let duplex = Duplex::new("");
+    let door = duplex.own_door();
+    let audio = r#"{"type":"audio.delta","delta":"AAAA"}"#;
+    let long = format!("{{\"noise\":\"{}\"}}", "no ".repeat(20_000));
+    let mut calls = Vec::new();
+    // Each row has the first byte of the frames, the message of a part, and the messages before the last part.
+    for (first, message, between, parts, is_erased) in [
+        (0x81, "PART", vec![], ["to zoe", "@exam", "ple.com."], true),
+        (
+            0x81,
+            r#"{"type":"text.delta","delta":"PART"}"#,
+            vec![audio],
+            ["zoe@", "example", ".com"],
+            true,
+        ),
+        (0x82, r#"{"content":{"text":"PART"}}"#, vec![], ["zoe@", "example", ".com"], true),
+        (0x81, r#"42["token","PART"]"#, vec![], ["zoe@", "example", ".com"], true),
+        (0x81, r#"{"text":"PART"}"#, vec![&*long; 5], ["", "zoe@", "example.com"], true),
+        (0x81, r#"{"text":"PART"}"#, vec![], ["jo", "zoe@", "example.com"], false),
+        (0x81, r#"{"text":"PART"}"#, vec![&*long; 5], ["zoe@", "example.com", ".au"], false),
+    ] {
+        let mut chat = duplex.api.converse(&door);
+        let [one, two, three] = parts.map(|part| message.replace("PART", part));
+        for text in [&*one, &*two].into_iter().chain(between).chain([&*three]) {
+            let length = match u16::try_from(text.len()).unwrap().to_be_bytes() {
+                [0, short @ ..126] => vec![short],
+                [high, low] => vec![126, high, low],
+            };
+            reply(&mut chat, &[&[first], &length[..], text.as_bytes()].concat());
+        }
+        calls.push((end(chat), is_erased));
+    }
+    duplex.audit();
+    // The calls with a longer word are kept and listed.
+    let output = duplex.node.cmtpd(&["erase", "--redact", "--text", "zoe@example.com", "--yes"]);
+    for (row, (id, is_erased)) in calls.iter().enumerate() {
+        let view = parsed(&audit(&duplex, "show", &[id, "--json"]));
+        assert_eq!(view["content"] != "readable", *is_erased, "row {row}: {}", output.err());
+    }
+}
+
+#[test]
 fn erasure_finds_a_mention_and_fails_while_its_call_is_open() {
     // [ERA-4]
     let duplex = Duplex::new("");

@@ -1,4 +1,4 @@
-//! Joins the text that a stream of server-sent events or of JSON values delivers in parts.
+//! Joins the text that a stream of server-sent events, JSON values or WebSocket messages delivers in parts.
 //!
 //! Two events need not belong together, so a view shows only the texts of [known APIs](super::shapes).
 //! A search must miss nothing, so it also joins all strings that have the same place in their events.
@@ -31,8 +31,9 @@ pub(super) struct Guess {
     is_constant: bool,
 }
 
-#[derive(Default)]
-struct Joiner {
+/// Collects the texts of a stream, one event at a time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Joiner {
     known: KnownTexts,
     guessed: Vec<Guess>,
     /// The position in `guessed` for the hash of each place. A place consists of the event name, the
@@ -56,7 +57,7 @@ impl Events {
                 "data" => data.extend([value, "\n"]),
                 _ if line.is_empty() => {
                     if let Some(data) = data.strip_suffix('\n') {
-                        joiner.add_event(name, data);
+                        joiner.add_event(Some(name), data);
                     }
                     name = "";
                     data.clear();
@@ -92,7 +93,7 @@ impl Events {
             });
             let mut items = Deserializer::from_str(rest).into_iter::<&RawValue>();
             let Some(Ok(item)) = items.next() else { break };
-            joiner.add_event("", item.get());
+            joiner.add_event(Some(""), item.get());
             rest = &rest[items.byte_offset()..];
         }
         Self { joined: JoinedEvents::default(), ..joiner.finish() }
@@ -105,7 +106,7 @@ impl Guess {
     }
 
     fn push(&mut self, part: &str) {
-        self.is_constant &= self.text[..self.first_length] == *part;
+        self.is_constant &= self.text.get(..self.first_length) == Some(part);
         self.text.push_str(part);
     }
 
@@ -116,7 +117,25 @@ impl Guess {
 }
 
 impl Joiner {
-    fn add_event(&mut self, name: &str, data: &str) {
+    /// Adds a message of a WebSocket.
+    pub(crate) fn add_message(&mut self, data: &str) {
+        // Socket.IO has digits before its JSON.
+        let array = data.trim_start_matches(|it: char| it.is_ascii_digit());
+        self.add_event(None, if array.starts_with("[\"") { array } else { data });
+    }
+
+    /// Returns the known and the guessed texts, which a search may shorten.
+    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.known.texts_mut().chain(self.guessed.iter_mut().map(|it| &mut it.text))
+    }
+
+    /// Returns whether a limit left parts out.
+    pub(crate) const fn is_partial(&self) -> bool {
+        self.is_partial || self.known.is_partial
+    }
+
+    /// Without `name`, the member `type` names the event.
+    fn add_event(&mut self, name: Option<&str>, data: &str) {
         let is_structured = data.trim_start().starts_with(['{', '[']);
         if is_structured && data.len() > EVENT_MAX {
             self.is_partial |= data.contains("delta") || data.contains("text\"");
@@ -129,7 +148,7 @@ impl Joiner {
         if let Some(value) = value {
             self.known.add(&value);
             let mut place = DefaultHasher::new();
-            name.hash(&mut place);
+            name.or(value["type"].as_str()).hash(&mut place);
             self.add_value(&value, "", place);
         }
     }
@@ -180,13 +199,13 @@ impl Joiner {
     }
 
     fn finish(self) -> Events {
-        let is_partial = self.is_partial || self.known.is_partial;
+        let is_partial = self.is_partial();
         Events { joined: self.known.finish(), guessed: self.guessed, is_partial }
     }
 }
 
 /// The longest event that is parsed. Its JSON values can take a hundred times its size.
-const EVENT_MAX: usize = 512 << 10;
+pub(crate) const EVENT_MAX: usize = 512 << 10;
 const PLACES_MAX: usize = 100_000;
 /// The place of all data that is no JSON object or array.
 const PLAIN: u64 = 0;

@@ -27,7 +27,7 @@ pub struct JoinedText {
 }
 
 /// Collects [`JoinedEvents`].
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct KnownTexts {
     events: usize,
     /// Each text with its choice.
@@ -88,6 +88,10 @@ impl KnownTexts {
             self.add_tool_result(&event["result"]);
         }
         self.events += usize::from(std::mem::take(&mut self.has_part));
+    }
+
+    pub(super) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.texts.iter_mut().map(|(_, it)| &mut it.text)
     }
 
     pub(super) fn finish(self) -> JoinedEvents {

@@ -5,6 +5,7 @@ mod content;
 mod extent;
 mod fields;
 mod gap;
+mod messages;
 mod part;
 mod pattern;
 mod terms;
@@ -23,6 +24,7 @@ pub use crate::conversation::search::budget::SearchBudget;
 pub(crate) use crate::conversation::search::content::file_coding;
 pub use crate::conversation::search::extent::Extent;
 pub use crate::conversation::search::gap::SearchGap;
+use crate::conversation::search::messages::Messages;
 use crate::conversation::search::part::Part;
 pub(crate) use crate::conversation::search::pattern::folded;
 use crate::conversation::search::pattern::{Hit, Pattern};
@@ -31,8 +33,8 @@ pub use crate::conversation::search::terms::Terms;
 /// A search through the bodies of one message, in bounded memory.
 ///
 /// It reads each body, WebSocket message and gRPC message as [`BodyText`](crate::BodyText) does, and
-/// finds text that spans pieces, segments or fragments. Text does not span two sides, or two
-/// messages. From an invalid frame on, it also searches the bytes as they were sent, because they may
+/// finds text that spans pieces, segments, fragments or WebSocket messages. Text does not span
+/// two sides. From an invalid frame on, it also searches the bytes as they were sent, because they may
 /// be no frames at all.
 #[derive(Clone, Debug)]
 pub struct TextSearch {
@@ -52,6 +54,7 @@ struct Direction {
     message_coding: Option<String>,
     data: Part,
     control: Part,
+    messages: Messages,
     /// After an invalid frame, the unparsed bytes.
     raw: Option<Part>,
 }
@@ -253,7 +256,8 @@ impl TextSearch {
             .directions
             .iter()
             .flat_map(|it| [&it.data, &it.control].into_iter().chain(&it.raw));
-        parts.map(Part::buffered).sum()
+        let messages = self.directions.iter().map(|it| it.messages.buffered());
+        parts.map(Part::buffered).chain(messages).sum()
     }
 
     /// Searches and frees the buffered bytes. Returns whether that completes a match.
@@ -265,6 +269,9 @@ impl TextSearch {
         for part in parts.filter(|part| part.buffered() > 0) {
             SearchGap::Crowded.note(&mut self.gap);
             is_found |= part.release(&self.pattern, &mut self.gap);
+        }
+        for direction in &mut self.directions {
+            is_found |= direction.messages.release(&self.pattern, &mut self.gap);
         }
         is_found
     }
@@ -280,12 +287,22 @@ impl Direction {
             message_coding,
             // A Close frame has a binary code, and a Ping has any bytes.
             control: Part::new(LayerFormat::default(), true),
+            messages: Messages::default(),
             raw: None,
         }
     }
 
     fn read(&mut self, event: Event<'_>, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        let Self { message_coding, data, control, raw } = self;
+        self.read_part(event, pattern, gap) | self.messages.read(event, pattern, gap)
+    }
+
+    fn read_part(
+        &mut self,
+        event: Event<'_>,
+        pattern: &Pattern,
+        gap: &mut Option<SearchGap>,
+    ) -> bool {
+        let Self { message_coding, data, control, raw, .. } = self;
         match event {
             Event::Begin(kind) if kind.is_control() => false,
             Event::Begin(kind) => {
@@ -320,7 +337,7 @@ impl Direction {
         for part in self.parts() {
             is_found |= part.end(pattern, gap);
         }
-        is_found
+        is_found | self.messages.end(pattern, gap)
     }
 
     fn parts(&mut self) -> impl Iterator<Item = &mut Part> {

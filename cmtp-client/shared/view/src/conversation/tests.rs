@@ -196,13 +196,13 @@ fn a_long_conversation_has_bounded_output() {
 }
 
 #[test]
-fn search_finds_text_across_pieces_and_fragments_only_within_one_message() {
+fn search_finds_text_across_pieces_fragments_and_messages_of_one_side() {
     let fragments = [frame(0x01, b"to a"), frame(0x89, b"x"), frame(0x80, b"da")].concat();
     let messages = [frame(0x81, b"a"), frame(0x81, b"da")].concat();
     let interrupted = [frame(0x01, b"a"), frame(0x83, b"x"), frame(0xc0, b"da")].concat();
     for (is_websocket, bytes, has_text, has_word) in [
         (true, fragments, true, true),
-        (true, messages, false, false),
+        (true, messages, true, true),
         (true, [frame(0x81, b"ada"), frame(0x81, b"m")].concat(), true, true),
         (true, frame(0x81, b"madam"), true, false),
         (true, interrupted, true, true),
