@@ -1457,10 +1457,8 @@ pub mod headers {
     pub const DEADLINE: &str = "cmtp-deadline";
     /// The node's key list (the payload of KEYS, chapter 13), in base64.
     pub const KEYS: &str = "cmtp-keys";
-    /// Signature by the newest `layer` key in that list over the subject, the first six headers and the payload's digest: 64 bytes, in base64.
+    /// Signature by the newest `layer` key in that list over the subject, the payload's digest and the headers: 64 bytes, in base64.
     pub const SIGNATURE: &str = "cmtp-signature";
-    /// Signature by the same key over the subject, the payload's digest and all headers: 64 bytes, in base64.
-    pub const FULL_SIGNATURE: &str = "cmtp-full-signature";
 }
 
 /// Headers sent to an HTTP service: `spec/26-http.md`.

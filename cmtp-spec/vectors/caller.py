@@ -8,7 +8,6 @@ from reader import *
 
 HEADERS = list(_table("service-headers", "name"))
 TOLD, KEYS, SIGNATURE = HEADERS[:6], "cmtp-keys", "cmtp-signature"
-FULL = "cmtp-full-signature"
 CALLER, USER, PEER = "cmtp-caller", "cmtp-user", "cmtp-peer"
 NOTES = {
     "Told": ("BASIC", "what a node tells, and what a service takes from it", "NAT-23"),
@@ -39,19 +38,14 @@ def use_of(headers: dict[str, str]) -> str:
 
 
 def signed_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
-    return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in signed_names(headers)]).encode() + H(payload).hex().encode()
-
-
-def full_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
-    names = sorted(name for name in headers if name not in (KEYS, SIGNATURE, FULL) and not name.startswith("Nats-"))
+    names = sorted(name for name in headers if name not in (KEYS, SIGNATURE) and not name.startswith("Nats-"))
     lines = [subject, H(payload).hex(), *(f"{name}: {headers[name]}" for name in names)]
     require(not any("\n" in line for line in lines), "NAT-23", "a line feed in a header")
     return "".join(f"{line}\n" for line in lines).encode()
 
 
-def signatures(key: bytes, use: str, subject: str, headers: dict[str, str], payload: bytes) -> dict[str, str]:
-    texts = {SIGNATURE: signed_text, FULL: full_text}
-    return {name: base64.b64encode(sign(key, use, text(subject, headers, payload))).decode() for name, text in texts.items()}
+def signature_header(key: bytes, use: str, subject: str, headers: dict[str, str], payload: bytes) -> dict[str, str]:
+    return {SIGNATURE: base64.b64encode(sign(key, use, signed_text(subject, headers, payload))).decode()}
 
 
 def base64_of(text: str) -> bytes:
@@ -64,14 +58,14 @@ def base64_of(text: str) -> bytes:
 def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at: int) -> dict[str, str]:
     """The caller's DID or the user's id, by the checks of a service that pins `node`."""
     require(CALLER not in headers or USER not in headers, "NAT-24", "both a caller and a user")
-    require(all(name in headers for name in [*signed_names(headers), KEYS, FULL]), "NAT-23", "a header is missing")
+    require(all(name in headers for name in [*signed_names(headers), KEYS, SIGNATURE]), "NAT-23", "a header is missing")
     require(headers["cmtp-node"] == did_of(node), "NAT-23", "another node")
     try:
         keys = KeyList.decode(base64_of(headers[KEYS]))
         keys.check(node)
     except Malformed as error:
         raise Malformed("NAT-23", str(error)) from None
-    text, signature = full_text(subject, headers, payload), base64_of(headers[FULL])
+    text, signature = signed_text(subject, headers, payload), base64_of(headers[SIGNATURE])
     require(any(_holds(key, use_of(headers), text, signature) for key in keys.valid("layer", at)), "NAT-23", "not signed by a layer key that is valid")
     require(at < int(headers["cmtp-deadline"]), "NAT-23", "its time is over")
     return {"user": headers[USER]} if USER in headers else {"caller": headers[CALLER]}
@@ -92,7 +86,7 @@ def run_sign(case: dict) -> dict:
     if "peer" in case:
         headers[PEER] = did_of(case["peer"])
     text = signed_text(case["subject"], headers, case["payload"])
-    return {"text": text.decode(), "headers": headers | signatures(case["seed"], use_of(headers), case["subject"], headers, case["payload"])}
+    return {"text": text.decode(), "headers": headers | signature_header(case["seed"], use_of(headers), case["subject"], headers, case["payload"])}
 
 
 def run_check(case: dict) -> dict:
@@ -126,7 +120,7 @@ def make(File, key_list, seed, at: int):
         headers = told(node, caller, id, "0xSW:orders:create", True, until) | ({PEER: peer} if peer else {}) | (passed or {})
         if user:
             headers = for_user(headers, user)
-        return headers | {KEYS: base64.b64encode(keys).decode()} | signatures(seed(key), use, subject, headers, payload) | {
+        return headers | {KEYS: base64.b64encode(keys).decode()} | signature_header(seed(key), use, subject, headers, payload) | {
             name.replace("_", "-"): value for name, value in change.items()}
 
     def case(comment, flag, expect="valid", headers=None, subject="orders.create", payload=b"{}", at=at, node=node):
@@ -142,8 +136,8 @@ def make(File, key_list, seed, at: int):
     case("a write as a read", "Forged", "NAT-23", made(cmtp_action="read"))
     case("under another message id", "Forged", "NAT-23", made(cmtp_message_id="00" * 16))
     case("two values that changed places", "Forged", "NAT-23", made(cmtp_target="write", cmtp_action="0xSW:orders:create"))
-    case("another signature", "Forged", "NAT-23", made(cmtp_full_signature=base64.b64encode(bytes(64)).decode()))
-    case("no signature", "Forged", "NAT-23", {name: value for name, value in made().items() if name != FULL})
+    case("another signature", "Forged", "NAT-23", made(cmtp_signature=base64.b64encode(bytes(64)).decode()))
+    case("no signature", "Forged", "NAT-23", {name: value for name, value in made().items() if name != SIGNATURE})
     passed = made(passed={"X-Tenant": "acme", "x-a": "1", "x-a-b": "", "x-b": "b\u00fccher"})
     case("with the caller's headers", "Told", headers=passed)
     case("with a header from the server", "Told", headers=passed | {"Nats-Request-Info": "{}"})

@@ -206,7 +206,7 @@ async fn plain_service_receives_the_caller_identity() {
     let forging = scene.call("0xS:orders:list", &fields).await;
     let told = headers(&forging);
     assert_eq!((told["cmtp-caller"].as_str(), told["x-trace"].as_str()), (caller.as_str(), "1"));
-    assert_eq!(told.len(), 10, "{told:?}");
+    assert_eq!(told.len(), 9, "{told:?}");
     // A route may omit the signature.
     let bare = scene.call("0xS:bare", &[]).await;
     let told = headers(&bare);
@@ -231,7 +231,7 @@ async fn plain_service_receives_the_caller_identity() {
         (changed("/payload", "00"), FORGED),
         (changed("/subject", "x"), FORGED),
         (changed("/headers/cmtp-caller", &node), FORGED),
-        (changed("/headers/cmtp-full-signature", "A"), FORGED),
+        (changed("/headers/cmtp-signature", "A"), FORGED),
         (changed("/headers/cmtp-deadline", "never"), FORGED),
         (changed("/headers/cmtp-target", "0xS:a\n"), "not in the node's format"),
         (changed("/headers/cmtp-node", &caller), "from another node"),

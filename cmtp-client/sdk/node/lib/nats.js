@@ -11,8 +11,8 @@ export function requireCaller({ node } = { node: "" }) {
 
   /** @type {import("./nats.js").Middleware["verify"]} */
   function verify(subject, headers, data) {
-    if (!headers?.has("cmtp-full-signature")) {
-      throw new VerificationError("the request is not signed; call through a current node, on a route without `sign = false`");
+    if (!headers?.has("cmtp-signature")) {
+      throw new VerificationError("the request is not signed; call through the node, on a route without `sign = false`");
     }
     /** @param {string} name */
     const value = (name) => headers.get(`cmtp-${name}`) ?? "";
@@ -29,11 +29,11 @@ export function requireCaller({ node } = { node: "" }) {
     // With a line feed in a header, two requests would have the same text.
     if (lines.some((it) => it.includes("\n"))) throw new VerificationError("the request's headers are not in the node's format");
     const text = Buffer.from(`${lines.join("\n")}\n`);
-    const signature = Buffer.from(value("full-signature"), "base64");
+    const signature = Buffer.from(value("signature"), "base64");
     const now = Date.now() * 1000;
     keys.update(Buffer.from(value("keys"), "base64"));
     if (!keys.validAt(now).some((key) => hasSigned(key, use, text, signature))) {
-      throw new VerificationError("the signature is not the node's, or the request was changed");
+      throw new VerificationError("the signature is not the node's, the request was changed, or the node is older than this package");
     }
     const deadline = Number(value("deadline"));
     if (now >= deadline) throw new VerificationError("the request has expired; check the clocks of the node and the service");
@@ -70,4 +70,4 @@ export function requireCaller({ node } = { node: "" }) {
   return Object.assign(wrap, { verify });
 }
 
-const UNSIGNED = /^Nats-|^cmtp-(keys|signature|full-signature)$/;
+const UNSIGNED = /^Nats-|^cmtp-(keys|signature)$/;

@@ -82,8 +82,8 @@ class RequireCaller:
 
     def verify(self, subject: str, headers: Mapping[str, str] | None, data: bytes) -> Caller:
         """Returns the caller of any NATS message. Raises `cmtp.VerificationError` if it is forged or has expired."""
-        if not headers or "cmtp-full-signature" not in headers:
-            raise VerificationError("the request is not signed; call through a current node, on a route without `sign = false`")
+        if not headers or "cmtp-signature" not in headers:
+            raise VerificationError("the request is not signed; call through the node, on a route without `sign = false`")
         if headers.get("cmtp-node") != self._node:
             raise VerificationError("the request is from another node; compare the service's DID for it with `cmtpd did`")
         # [NAT-24] A user's request has `cmtp-user` in place of `cmtp-caller`, and the use `user`.
@@ -95,11 +95,11 @@ class RequireCaller:
         if any("\n" in line for line in lines):
             raise VerificationError("the request's headers are not in the node's format")
         text = "".join(f"{line}\n" for line in lines).encode(errors="surrogatepass")
-        signature = _from_base64(headers["cmtp-full-signature"])
+        signature = _from_base64(headers["cmtp-signature"])
         now = time.time_ns() // 1000
         self._keys.update(_from_base64(headers.get("cmtp-keys", "")))
         if not any(_has_signed(key, use, text, signature) for key in self._keys.valid_at(now)):
-            raise VerificationError("the signature is not the node's, or the request was changed")
+            raise VerificationError("the signature is not the node's, the request was changed, or the node is older than this package")
         deadline = int(headers["cmtp-deadline"])
         if now >= deadline:
             raise VerificationError("the request has expired; check the clocks of the node and the service")
@@ -157,7 +157,7 @@ def _from_base64(text: str) -> bytes:
         return b""
 
 
-_UNSIGNED = re.compile(r"Nats-|cmtp-(keys|signature|full-signature)\Z")
+_UNSIGNED = re.compile(r"Nats-|cmtp-(keys|signature)\Z")
 _BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 _LIST_HEAD = struct.Struct(">32sQB")
 _LIST_ROW = struct.Struct(">B32sQQ")

@@ -35,38 +35,25 @@ impl CallerHeaders<'_> {
         user: Option<&str>,
         signer: Option<&CallerSigner>,
     ) {
-        let mut caller_headers: Vec<(&'static str, String)> = Vec::with_capacity(8);
         self.for_each(|name, value| match user {
             // [NAT-24] It MUST have the header `cmtp-user` in place of `cmtp-caller`.
             Some(user) if name == headers::CALLER => {
-                caller_headers.push((binding::USER_HEADER, user.to_owned()));
+                headers.insert(HeaderName::from_static(binding::USER_HEADER), user);
             }
-            _ => caller_headers.push((name, value.to_owned())),
+            _ => headers.insert(HeaderName::from_static(name), value),
         });
-        for (name, value) in &caller_headers {
-            headers.insert(HeaderName::from_static(name), value.as_str());
-        }
         let Some(CallerSigner { keys, list }) = signer else { return };
         let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
-        let sign = |text: String| BASE64.encode(&keys.layer_key().sign(purpose, text.as_bytes()).0);
-        let digest = HEXLOWER.encode(&Digest::of(payload).0);
-        let full_signature = sign(full_text(subject, headers, &digest));
-        let signature = sign(signed_text(subject, &caller_headers, &digest));
+        let text = signed_text(subject, headers, payload);
+        let signature = BASE64.encode(&keys.layer_key().sign(purpose, text.as_bytes()).0);
         headers.insert(HeaderName::from_static(headers::KEYS), list.clone());
         headers.insert(HeaderName::from_static(headers::SIGNATURE), signature);
-        headers.insert(HeaderName::from_static(headers::FULL_SIGNATURE), full_signature);
     }
 }
 
-/// Builds the text to sign. The subject and the values contain no line feeds.
-fn signed_text(subject: &str, caller_headers: &[(&str, String)], digest: &str) -> String {
-    let values = caller_headers.iter().map(|(_, value)| value.as_str());
-    let lines: Vec<&str> = [subject].into_iter().chain(values).chain([digest]).collect();
-    lines.join("\n")
-}
-
-/// Builds the text that covers every header. Clients trim the values that they receive.
-fn full_text(subject: &str, headers: &HeaderMap, digest: &str) -> String {
+/// Builds the text to sign. Clients trim the values that they receive.
+fn signed_text(subject: &str, headers: &HeaderMap, payload: &[u8]) -> String {
+    let digest = HEXLOWER.encode(&Digest::of(payload).0);
     let named = headers.iter().map(|(name, values)| (AsRef::<str>::as_ref(name), values));
     let mut text = format!("{subject}\n{digest}\n");
     for (name, values) in BTreeMap::from_iter(named) {
