@@ -9,7 +9,8 @@ use cmtp_tests::{files, root};
 /// The node's modules. Each may import only those in later rows.
 const SERVER: &[&[&str]] = &[
     &["gateway"],
-    &["erasure", "fleet"],
+    &["fleet"],
+    &["erasure"],
     &["cluster", "witness"],
     &["listeners"],
     &["node"],
@@ -214,10 +215,8 @@ fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
     let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
     channel.extend(names("Channel,"));
     channel.retain(|it| !it.starts_with("upkeep"));
-    channel.retain(|it| {
-        !["backend/remote.rs", "gateway.rs", "backend/relay.rs", "backend/routes.rs"]
-            .contains(&&**it)
-    });
+    let remote = ["remote", "relay", "removed", "routes"].map(|it| format!("backend/{it}.rs"));
+    channel.retain(|it| it != "gateway.rs" && !remote.contains(it));
     store.retain(|it| {
         !["backend/remote.rs", "config.rs", "gateway.rs", "mapping/https.rs", "proofs.rs"]
             .contains(&&**it)
