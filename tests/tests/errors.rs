@@ -958,4 +958,7 @@ fn a_secret_in_a_configured_url_is_rejected_and_not_repeated() {
         assert!(key.is_none_or(|key| said.contains(&format!("{key}: the URL has"))), "{said}");
         assert!(!said.contains(SECRET), "{said}");
     }
+    fs::write(&file, format!("bus = 'nats://127.0.0.1:1?token={SECRET}'")).unwrap();
+    let said = Command::new(binary("cmtpd")).arg("check-config").arg(&file).output().unwrap().err();
+    assert!(said.contains("invalid URL option") && !said.contains(SECRET), "{said}");
 }

@@ -417,10 +417,14 @@ impl ConfigError {
         let before = text.get(..at).unwrap_or(text);
         let number = before.matches('\n').count();
         let line = text.lines().nth(number).unwrap_or_default().trim();
-        // URLs of NATS servers, witnesses and identity providers may contain passwords.
+        // URLs of NATS servers, witnesses and identity providers may contain passwords, also in a query.
         let shown = match line.split_once('=') {
             Some((key, value)) if key.trim_end() == "bus" || value.contains("://") => {
-                format!("{key}={}", without_password(value))
+                let mut value = without_password(value);
+                if let Some(query) = value.find('?') {
+                    value.replace_range(query + 1.., "…");
+                }
+                format!("{key}={value}")
             }
             _ => line.to_owned(),
         };
