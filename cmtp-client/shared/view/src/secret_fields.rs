@@ -10,7 +10,7 @@ use bytes::Bytes;
 use memchr::memmem;
 
 use crate::secret_fields::names::{Hint, Rule, next_hint};
-use crate::secret_fields::notation::{Member, Notation, Value, starts_parameter};
+use crate::secret_fields::notation::{Member, Notation, Value, has_parameter};
 
 /// A search through the pieces of one body, in time that is linear in their size.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +72,7 @@ impl Scanner {
             }
         };
         if let Some(value) = self.open.take() {
-            note(self.place(bytes, value, start));
+            note(start..self.end(bytes, value, start));
         }
         self.find_named(bytes, may_be_cut, &mut note);
         for echo in echoes.iter().filter(|it| it.len() <= bytes.len()) {
@@ -93,19 +93,15 @@ impl Scanner {
         self.is_form = self.is_form.or_else(|| starts_form(bytes));
         let parameter = if self.is_form == Some(true) { Value::Parameter } else { Value::Word };
         let is_grant = LazyCell::new(|| GRANT.iter().all(|it| memmem::find(bytes, it).is_some()));
-        let has_state = LazyCell::new(|| {
-            let mut places = memmem::find_iter(bytes, b"state=");
-            places.any(|at| starts_parameter(&bytes[..at]))
-        });
+        let has_state = LazyCell::new(|| has_parameter(bytes, "state"));
         let mut read = 0;
         while let Some(hint) = next_hint(bytes, &mut read) {
             let name = match hint {
                 Hint::Name(name) => name,
                 Hint::Claims(start) => {
                     if first_bytes(bytes, Value::Word, start).len() == RANDOM_MIN {
-                        let place = self.place(bytes, Value::Word, start);
-                        read = place.end;
-                        note(place);
+                        read = start + self.end(&bytes[start..], Value::Word, 0);
+                        note(start..read);
                     }
                     continue;
                 }
@@ -114,7 +110,7 @@ impl Scanner {
             while let Some(member) = next {
                 let begun = first_bytes(bytes, member.value, member.start);
                 let is_undecided = may_be_cut && member.start + begun.len() == bytes.len();
-                let is_long = begun.len() == RANDOM_MIN;
+                let is_long = is_undecided || begun.len() == RANDOM_MIN;
                 let is_form = member.notation == Notation::Form;
                 let is_secret = match name.rule {
                     // Django, Rails and Laravel list their complaints about a field under its name.
@@ -130,29 +126,32 @@ impl Scanner {
                 if !is_secret {
                     break;
                 }
-                let place = self.place(bytes, member.value, member.start);
-                read = place.end;
-                note(place);
-                next = member.next(bytes, read);
+                let end = member.start + self.end(&bytes[member.start..], member.value, 0);
+                note(member.start..end);
+                next = member.next(bytes, end);
+                // An element's attributes may have secrets too.
+                if !matches!(member.value, Value::Text | Value::CutText) {
+                    read = end;
+                }
             }
         }
     }
 
-    /// Returns the place of the value that continues at `from`, and remembers whether the next piece has more of it.
-    fn place(&mut self, bytes: &[u8], value: Value, from: usize) -> Range<usize> {
+    /// Returns the end of the value that continues at `from`, and remembers whether the next piece has more of it.
+    fn end(&mut self, bytes: &[u8], value: Value, from: usize) -> usize {
         if let Some(end) = value.end(bytes, from) {
-            return from..end;
+            return end;
         }
         self.open = self.open.or(Some(value));
         // A backslash may escape the closing quote.
-        from..bytes.len() - usize::from(value == Value::Nested && bytes[from..].ends_with(b"\\"))
+        bytes.len() - usize::from(value == Value::Nested && bytes[from..].ends_with(b"\\"))
     }
 }
 
 /// Returns the first bytes of the value at `start`, at most [`RANDOM_MIN`].
 fn first_bytes(bytes: &[u8], value: Value, start: usize) -> &[u8] {
-    let bytes = &bytes[..bytes.len().min(start + RANDOM_MIN)];
-    &bytes[start..value.end(bytes, start).unwrap_or(bytes.len())]
+    let bytes = &bytes[start..bytes.len().min(start + RANDOM_MIN)];
+    &bytes[..value.end(bytes, 0).unwrap_or(bytes.len())]
 }
 
 /// Returns whether a value may be an opaque token.
@@ -213,7 +212,7 @@ const RANDOM_MIN: usize = 16;
 /// Bytes of an echo. Few texts have so many by chance.
 const ECHO_START: usize = 6;
 /// Bytes, enough for the longest name with its punctuation, attributes and some white space.
-const TAIL_MIN: usize = 256;
+const TAIL_MIN: usize = 512;
 
 #[cfg(test)]
 mod tests {
@@ -259,8 +258,6 @@ mod tests {
             (r#"{"url":"/a?pwd=b","n":1}"#, r#"{"url":"/a?pwd=*","n":1}"#),
             ("/a?access_token=x=y", "/a?access_token=***"),
             ("user[password]=a&user%5Bpassword%5D=b", "user[password]=*&user%5Bpassword%5D=*"),
-            ("a; name=\"pwd\"\r\n\r\na b\r\n--B", "a; name=\"pwd\"\r\n\r\n***\r\n--B"),
-            ("a; name=\"u[pwd]\"\r\n\r\na\r\n--B", "a; name=\"u[pwd]\"\r\n\r\n*\r\n--B"),
             (r#"{"a":"{\"pwd\":\"b, c\",\"n\":1}"}"#, r#"{"a":"{\"pwd\":\"****\",\"n\":1}"}"#),
             ("password1=a&new_password2=b&pass=c", "password1=*&new_password2=*&pass=*"),
             (r#"{"adminPassword":"admin","n":1}"#, r#"{"adminPassword":"*****","n":1}"#),
@@ -302,6 +299,16 @@ mod tests {
             r#"<login user="a" password="«b c»" dbPassword='«d»'/>"#,
             r#"mutation { login(user: "a", password: "«b c»") { token } }"#,
             r#"{"query":"mutation {\n login(input: {user: \"a\"\npassword:\"«b»\"}) { id } }"}"#,
+            r#"{ login(user: $user password: "«b»" role: ADMIN pwd:"«c»"api_key:"""«d»""") }"#,
+            r#"{"note":"the password = '«ask at the desk»","name":"O'Neil"}"#,
+            r#"{"a":"{\"pwd\": [\n  \"«a»\"\n]}"}"#,
+            "<a:Password\n Type=\"b\" a:pwd=\"«c»\">«d»</a:Password>",
+            "a; name=\"pwd\"\r\n\r\n«a b»\r\n--B",
+            "a; name=\"u[pwd]\"\r\nContent-Length: 1\r\n\r\n«a»\r\n--B",
+            "a; name=private_key\r\n\r\n«-----BEGIN\r\nb\n-----END»\r\n--B",
+            "password[]=«a»&pwd%5B%5D=«b»&X-Amz-Security-Token=«c»",
+            r#"{"to":"Server=a;Password=«b»;User=c"}"#,
+            "next=%2Fback%3Fstate%3D1%26code%3D«SplxlOBeZQQYbYS6WxSbIA»",
             "[database]\nuser = \"a\"\npassword = \"«b»\"\n",
         ] {
             let parts = || marked.split(['«', '»']).zip([false, true].into_iter().cycle());
@@ -317,7 +324,7 @@ mod tests {
                 let shown = with_mask(&[start, end]);
                 let wrong = shown.bytes().zip(expected.bytes()).filter(|it| it.0 != it.1);
                 let wrong = Vec::from_iter(wrong.map(|it| it.0));
-                assert!(b"**".starts_with(&wrong), "{cut}: {shown}");
+                assert!(b"***".starts_with(&wrong), "{cut}: {shown}");
             }
         }
     }
@@ -358,6 +365,13 @@ mod tests {
                 assert!(with_mask(&[start, end]).contains(&stars), "{text} {cut}");
             }
         }
+    }
+
+    #[test]
+    fn a_placeholder_is_no_element() {
+        // [WHD-6]
+        let text = r#"{"hint":"use <password> here","password":"a<b"}"#;
+        assert_eq!(with_mask(&[text.as_bytes()]), text.replace("a<b", "***"));
     }
 
     #[test]
@@ -428,6 +442,8 @@ mod tests {
             r#"{"token":" the","secret":"a party for Ada on Friday","pass":"3","n":"a.eyJb"}"#,
             "Your password: see the letter. <input name=\"password\"> let password=1",
             r#"{"label":"Your password: ","hint":"Password:","n":"a"}"#,
+            r#"{"subject":"Where do I put <api_key> in the URL?","email":"zoe@example.com"}"#,
+            r#"{"a":"Bearer <access_token>","b":"<b>c</b>","d":"login <password>"}"#,
             r#"{"password":["This field is required."],"pwd":[]}"#,
             "<password/>a<password>\n</password>b<has_password>no</has_password><key>a</key>",
             "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",

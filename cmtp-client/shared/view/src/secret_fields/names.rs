@@ -121,7 +121,7 @@ static SEARCH: LazyLock<Search> = LazyLock::new(|| {
 });
 
 /// A name precedes those that it ends with, because the first match counts.
-pub(super) const NAMES: [(&str, Rule); 28] = [
+pub(super) const NAMES: [(&str, Rule); 29] = [
     ("access_token", Rule::Ending),
     ("api_key", Rule::Ending),
     ("api_secret", Rule::Ending),
@@ -143,6 +143,7 @@ pub(super) const NAMES: [(&str, Rule); 28] = [
     ("refresh_token", Rule::Ending),
     ("secret_access_key", Rule::Ending),
     ("secret_key", Rule::Ending),
+    ("security_token", Rule::Ending),
     ("session_token", Rule::Ending),
     ("code", Rule::Code),
     ("key", Rule::Key),

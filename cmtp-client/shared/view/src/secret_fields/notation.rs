@@ -1,5 +1,7 @@
 //! [WHD-6] The notations in which a value follows a name.
 
+use memchr::{memchr, memmem};
+
 use crate::body_text::HEADERS_END;
 use crate::secret_fields::names::{Name, Rule};
 
@@ -36,11 +38,13 @@ pub(super) enum Value {
     /// A value of a percent-encoded query.
     EncodedParameter,
     /// A field of `multipart/form-data`.
-    Line,
+    Part,
     /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
     Parameter,
     /// The text of an XML element.
     Text,
+    /// The start of such a text, whose end tag has not arrived and may never do so.
+    CutText,
     /// The content of a CDATA section.
     Section,
     /// Any other. It ends at a character that could separate it from the next field.
@@ -51,6 +55,7 @@ pub(super) enum Value {
 #[derive(Clone, Copy)]
 struct Context<'a> {
     rule: Rule,
+    name: &'a [u8],
     before: &'a [u8],
     after: &'a [u8],
     /// The length of the whole text.
@@ -60,9 +65,13 @@ struct Context<'a> {
 impl Member {
     /// Reads the value of `name`. A form's values have the syntax `parameter`.
     pub(super) fn read(bytes: &[u8], name: Name, parameter: Value) -> Option<Self> {
-        let before = &bytes[..name.start];
-        let after = &bytes[name.end..];
-        let context = Context { rule: name.rule, before, after, length: bytes.len() };
+        let context = Context {
+            rule: name.rule,
+            name: &bytes[name.start..name.end],
+            before: &bytes[..name.start],
+            after: &bytes[name.end..],
+            length: bytes.len(),
+        };
         context
             .in_json()
             .or_else(|| context.in_form(parameter))
@@ -72,13 +81,13 @@ impl Member {
     }
 
     /// Returns the next string of a list, after the one that ends at `end`.
-    pub(super) fn next(self, bytes: &[u8], end: usize) -> Option<Self> {
+    pub(super) fn next(&self, bytes: &[u8], end: usize) -> Option<Self> {
         if self.notation != Notation::List {
             return None;
         }
         let (_, rest) = quoted(&bytes[end..])?;
         let (value, rest) = quoted(skip_spaces(strip_encoded(skip_spaces(rest), b',')?))?;
-        Some(Self { value, start: bytes.len() - rest.len(), ..self })
+        Some(Self { value, start: bytes.len() - rest.len(), ..*self })
     }
 }
 
@@ -100,15 +109,18 @@ impl Value {
                 0 => Some(1),
                 count => (count % 4 != 3).then_some(2),
             },
+            // An apostrophe may be prose within a JSON string.
+            Self::Quoted(b'\'') if matches!(text, [.., b'"', b',' | b'}']) => Some(2),
             Self::Quoted(_) | Self::Nested => (last == b'\n').then_some(1),
             Self::EncodedString => match text.strip_suffix(b"%22") {
                 Some(before) => escapes(before, b"%5C").is_multiple_of(2).then_some(3),
                 None => matches!(last, b'&' | b'"' | b'\n').then_some(1),
             },
             Self::EncodedParameter if text.ends_with(b"%26") => Some(3),
-            Self::Line => matches!(last, b'\r' | b'\n').then_some(1),
+            Self::Part => text.ends_with(b"\r\n--").then_some(4),
             Self::Parameter => matches!(last, b'&' | b'\r' | b'\n').then_some(1),
             Self::Text => (last == b'<').then_some(1),
+            Self::CutText => matches!(last, b'<' | b'"' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
             Self::EncodedParameter | Self::Word => {
                 (!last.is_ascii_alphanumeric() && !IN_WORD.contains(&last)).then_some(1)
@@ -129,33 +141,35 @@ impl Context<'_> {
         }
     }
 
-    /// Reads `name=` or `user[name]=`, also in a percent-encoded query.
+    /// Reads `name=`, `user[name]=` or `name[]=`, also in a percent-encoded query.
     fn in_form(self, parameter: Value) -> Option<Member> {
         let rest = strip_encoded(self.after, b']').unwrap_or(self.after);
+        let rest = strip_encoded(rest, b'[').and_then(|it| strip_encoded(it, b']')).unwrap_or(rest);
         let is_indexed = |before: &[u8]| ends_with_encoded(before, b'[');
         if let Some(rest) = rest.strip_prefix(b"=") {
             let is_start = |before: &[u8]| starts_parameter(before) || is_indexed(before);
             return self.member(Notation::Form, is_start, (parameter, rest));
         }
-        let is_start = |before: &[u8]| b"?&#=".iter().any(|it| ends_with_encoded(before, *it));
-        self.member(Notation::Form, is_start, (Value::EncodedParameter, strip_encoded(rest, b'=')?))
+        let rest = strip_encoded(rest, b'=')?;
+        self.member(Notation::Form, starts_encoded_parameter, (Value::EncodedParameter, rest))
     }
 
-    /// Reads the head of a field of `multipart/form-data` that has no further header.
+    /// Reads the head of a field of `multipart/form-data`.
     fn in_part(self) -> Option<Member> {
-        let (rest, start) = match self.after.strip_prefix(b"]") {
-            Some(rest) => (rest, "["),
-            None => (self.after, "; name=\""),
+        let is_indexed = self.after.starts_with(b"]\"");
+        let is_start = |before: &[u8]| match is_indexed {
+            true => before.ends_with(b"["),
+            false => before.strip_suffix(b"\"").unwrap_or(before).ends_with(b"; name="),
         };
-        let rest = rest.strip_prefix(b"\"")?.strip_prefix(HEADERS_END)?;
-        self.member(Notation::Form, |it| it.ends_with(start.as_bytes()), (Value::Line, rest))
+        self.has_prefix(is_start)?;
+        let head = &self.after[..self.after.len().min(ATTRIBUTES_MAX)];
+        let rest = &self.after[memmem::find(head, HEADERS_END)? + HEADERS_END.len()..];
+        self.member(Notation::Form, is_start, (Value::Part, rest))
     }
 
     /// Reads `<name>`, with any namespace and attributes.
     fn in_element(self) -> Option<Member> {
-        if !matches!(self.after, [b'>' | b' ', ..]) {
-            return None;
-        }
+        self.after.first().filter(|it| **it == b'>' || it.is_ascii_whitespace())?;
         let opens = |before: &[u8]| {
             let name = before.strip_suffix(b":").map(|it| &it[..it.len() - prefix_length(it)]);
             name.unwrap_or(before).ends_with(b"<")
@@ -165,23 +179,37 @@ impl Context<'_> {
         if self.after[..end].ends_with(b"/") {
             return None;
         }
-        let rest = self.after[end + 1..].trim_ascii_start();
-        let section = rest.strip_prefix(b"<![CDATA[").map(|it| (Value::Section, it));
-        self.member(Notation::Other, opens, section.unwrap_or((Value::Text, rest)))
+        let content = &self.after[end + 1..];
+        let rest = content.trim_ascii_start();
+        if let Some(rest) = rest.strip_prefix(b"<![CDATA[") {
+            return self.member(Notation::Other, opens, (Value::Section, rest));
+        }
+        // A placeholder such as `<api_key>` has no end tag.
+        let tag = &rest[memchr(b'<', rest).unwrap_or(rest.len())..];
+        let value = match tag.iter().take(2 * PREFIX_MAX).position(|it| *it == b'>') {
+            Some(end) if tag[..end].contains(&b'/') && tag[..end].ends_with(self.name) => {
+                Value::Text
+            }
+            None if tag.len() < 2 * PREFIX_MAX && !content.starts_with(b" ") => Value::CutText,
+            _ => return None,
+        };
+        self.member(Notation::Other, opens, (value, rest))
     }
 
     /// Reads `name: "` or `name = "`, as in GraphQL, TOML and XML's attributes.
     fn in_assignment(self) -> Option<Member> {
         let rest = skip_spaces(self.after);
-        let after_colon = strip_encoded(rest, b':');
+        let rest = skip_spaces(strip_encoded(rest, b':').or_else(|| rest.strip_prefix(b"="))?);
+        // In `"Your password: ",` the quote closes a string.
+        let may_close = quoted(rest)
+            .is_some_and(|(_, value)| value.first().is_none_or(|it| b",;)]}> \r\n".contains(it)));
         let is_start = |before: &[u8]| match before {
-            // In `"Your password: "`, the quote closes a string.
-            [.., letter, b' '] if letter.is_ascii_alphabetic() => after_colon.is_none(),
+            [.., b'"' | b'\''] => !may_close,
+            [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close,
             [] | [.., b'\t' | b'\n' | b'+'] | [.., b'\\', b'n' | b't'] => true,
-            _ => b" ({,".iter().any(|it| ends_with_encoded(before, *it)),
+            _ => b" ({,:".iter().any(|it| ends_with_encoded(before, *it)),
         };
-        let rest = after_colon.or_else(|| rest.strip_prefix(b"="))?;
-        self.strings(Notation::Other, is_start, skip_spaces(rest))
+        self.strings(Notation::Other, is_start, rest)
     }
 
     /// Reads the start of a string or of a list of strings.
@@ -191,6 +219,9 @@ impl Context<'_> {
         is_start: impl Fn(&[u8]) -> bool,
         rest: &[u8],
     ) -> Option<Member> {
+        // GraphQL's block string has three quotes.
+        let block = [&b"\"\"\""[..], b"\\\"\\\"\\\""].into_iter().find(|it| rest.starts_with(it));
+        let rest = &rest[block.map_or(0, |it| it.len() / 3 * 2)..];
         match strip_encoded(rest, b'[') {
             Some(list) => self.member(Notation::List, is_start, quoted(skip_spaces(list))?),
             None => self.member(notation, is_start, quoted(rest)?),
@@ -215,11 +246,23 @@ impl Context<'_> {
     }
 }
 
-/// Returns whether a parameter of a query may follow `before`. HTML and Go's JSON escape the `&`.
-pub(super) fn starts_parameter(before: &[u8]) -> bool {
-    before.last().is_none_or(|it| b"&?#".contains(it))
-        || before.ends_with(b"&amp;")
-        || before.ends_with(b"\\u0026")
+/// Returns whether a query in `bytes` has the parameter `name`.
+pub(super) fn has_parameter(bytes: &[u8], name: &str) -> bool {
+    memmem::find_iter(bytes, name).any(|at| {
+        let before = &bytes[..at];
+        strip_encoded(&bytes[at + name.len()..], b'=').is_some()
+            && (starts_parameter(before) || starts_encoded_parameter(before))
+    })
+}
+
+/// Returns whether a parameter may follow `before`. A `;` ends `&amp;` and the parts of a connection string, and
+/// Go's JSON escapes the `&`.
+fn starts_parameter(before: &[u8]) -> bool {
+    before.last().is_none_or(|it| b"&?#;".contains(it)) || before.ends_with(b"\\u0026")
+}
+
+fn starts_encoded_parameter(before: &[u8]) -> bool {
+    b"?&#=".iter().any(|it| ends_with_encoded(before, *it))
 }
 
 /// Returns how many bytes at the end of `before` may belong to a name.
@@ -241,9 +284,10 @@ fn quoted(bytes: &[u8]) -> Option<(Value, &[u8])> {
 fn skip_spaces(mut bytes: &[u8]) -> &[u8] {
     loop {
         bytes = match bytes {
-            [b' ' | b'\t' | b'\r' | b'\n' | b'+', rest @ ..] | [b'%', b'2', b'0', rest @ ..] => {
-                rest
-            }
+            [b' ' | b'\t' | b'\r' | b'\n' | b'+', rest @ ..]
+            | [b'\\', b't' | b'r' | b'n', rest @ ..]
+            | [b'%', b'2', b'0', rest @ ..]
+            | [b'%', b'0', b'9' | b'A' | b'D', rest @ ..] => rest,
             _ => return bytes,
         };
     }
@@ -277,5 +321,5 @@ fn escapes(before: &[u8], escape: &[u8]) -> usize {
 const IN_WORD: &[u8] = b"-._~+/=%*!@$'()";
 /// Bytes of a name's prefix.
 const PREFIX_MAX: usize = 64;
-/// Bytes. WS-Security's `Password` has a `Type` of about 115.
-const ATTRIBUTES_MAX: usize = 192;
+/// Bytes of attributes or headers. WS-Security's `Password` may have a type and a namespace of about 115 each.
+const ATTRIBUTES_MAX: usize = 384;
