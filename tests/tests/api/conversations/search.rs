@@ -281,6 +281,7 @@ fn erasure_needs_a_whole_word_in_the_most_decoded_reading() {
         "To: <b>zoe@example.com</b>.",
         r#"Jo<a href="mailto:zoe@example.com">write</a>"#,
         "<em>zoe</em>@example.com",
+        "zoe@&#8203;exam&shy;ple.com",
         "&amp;lt;zoe@example.com&amp;gt;",
         r#""Jo\nzoe@example.com""#,
         "<b>jo</b>zoe@example.com, zoe@example.com",
@@ -290,7 +291,8 @@ fn erasure_needs_a_whole_word_in_the_most_decoded_reading() {
     // Each further slice of this body begins within an entity.
     let sliced = format!("{:!<2048}", "o&#39;zoe@example.com").repeat(150);
     let wrapped = BASE64.encode(format!("{:>54}zoe@example.com", "jo").as_bytes());
-    let named: [&str; 15] = [
+    let named: [&str; 16] = [
+        "jo&shy;zoe@example.com",
         "o&amp;#39;zoe@example.com",
         "o%26amp%3B%2339%3Bzoe@example.com",
         &format!("o&{}#39;zoe@example.com", "amp;".repeat(20)),

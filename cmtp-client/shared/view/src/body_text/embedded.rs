@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use html_escape::decode_html_entities_to_vec;
-use memchr::memchr;
+use memchr::{memchr, memchr3};
 
 use crate::body_text::BodyText;
 use crate::body_text::base64::{Base64Texts, has_base64_file};
@@ -82,19 +82,24 @@ pub(crate) fn without_escapes<'a>(
     text
 }
 
-/// Returns the bytes without the HTML tags and comments that may be within a word, or `None` if there are none.
+/// Returns the bytes without the HTML tags, comments and [`INVISIBLE`] characters that may be within a word, or `None`
+/// if there are none.
 pub(crate) fn without_markup(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     let mut copied = 0;
     let mut from = 0;
-    while let Some(start) = memchr(b'<', &bytes[from..]).map(|at| from + at) {
+    while let Some(start) = memchr3(b'<', 0xc2, 0xe2, &bytes[from..]).map(|at| from + at) {
         from = start + 1;
-        if is_inline(&bytes[from..]) {
+        if let Some(it) = INVISIBLE.iter().find(|it| bytes[start..].starts_with(it.as_bytes())) {
+            from = start + it.len();
+        } else if bytes[start] == b'<' && is_inline(&bytes[from..]) {
             let Some(length) = memchr(b'>', &bytes[from..]) else { break };
-            text.extend_from_slice(&bytes[copied..start]);
             from += length + 1;
-            copied = from;
+        } else {
+            continue;
         }
+        text.extend_from_slice(&bytes[copied..start]);
+        copied = from;
     }
     (copied > 0).then(|| [&text[..], &bytes[copied..]].concat())
 }
@@ -125,6 +130,8 @@ const DEPTH_MAX: usize = 4;
 const GROWTH_MAX: usize = 64;
 /// Each removes one level of entities, or up to three of the other escapes.
 const STEPS_MAX: usize = 6;
+/// The soft hyphen, and the spaces and joiners without a width.
+const INVISIBLE: [&str; 5] = ["\u{ad}", "\u{200b}", "\u{200c}", "\u{200d}", "\u{2060}"];
 /// The elements that a browser shows without a space or a break.
 const INLINE_TAGS: [&str; 27] = [
     "a", "abbr", "b", "bdi", "bdo", "big", "cite", "code", "del", "dfn", "em", "font", "i", "ins",
