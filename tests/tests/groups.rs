@@ -104,7 +104,7 @@ fn a_command_processes_the_events_of_a_group() {
     scene.says("group seek", &["billing", "2999-01-01T00:00Z"]);
     assert_eq!(scene.groups()["billing"], (0, 0));
     for (arguments, says) in [
-        (&["seek", "billing", "9"][..], "has 4 events"),
+        (&["seek", "billing", "9"][..], "the newest event is 4"),
         (&["drop", "billing", "5"], "is not published yet"),
         (&["drop", "no group", "1"], "invalid group name"),
     ] {

@@ -368,11 +368,7 @@ async fn excess_versions_expire_after_the_retry_window() {
     scene.is_sound(&[]);
 }
 
-#[tokio::test]
-async fn the_numbers_that_a_restore_skips_do_not_count_as_versions() {
-    // [LOG-33]
-    let mut scene = Scene::new("versions = 2");
-    (1..=2).for_each(|it| drop(scene.says(&format!("put ~0x001:key value-{it}"))));
+fn restart_from_a_backup(scene: &mut Scene) {
     let backup = scene.home.file("backup");
     scene.cmtpd(&format!("backup {}", backup.display()));
     scene.stop();
@@ -380,6 +376,27 @@ async fn the_numbers_that_a_restore_skips_do_not_count_as_versions() {
     fs::remove_dir_all(scene.node.data()).unwrap();
     cmtp_tests::copy(&backup, scene.node.data());
     scene.node.restart();
+}
+
+#[tokio::test]
+async fn an_expired_position_from_before_a_restore_is_not_lost() {
+    // [EVT-6]
+    let mut scene = Scene::new("age = \"2h\"");
+    scene.says("pub ~news before-restore");
+    restart_from_a_backup(&mut scene);
+    scene.says("pub ~news after-restore");
+    scene.at(3);
+    scene.loses("after-restore").await;
+    scene.says("pub ~news latest");
+    assert_eq!(scene.says("sub ~news --from 2 --count 1"), "latest");
+}
+
+#[tokio::test]
+async fn the_numbers_that_a_restore_skips_do_not_count_as_versions() {
+    // [LOG-33]
+    let mut scene = Scene::new("versions = 2");
+    (1..=2).for_each(|it| drop(scene.says(&format!("put ~0x001:key value-{it}"))));
+    restart_from_a_backup(&mut scene);
     scene.says("put ~0x001:key value-3");
     scene.at(3);
     scene.loses("value-1").await;

@@ -165,6 +165,14 @@ fn a_restore_reuses_no_number() {
         assert_eq!(says(&format!("sub ~orders --from {from} --count {count}")), events);
     }
 
+    // [EVT-6] A watch starts from a receipt.
+    let watch = ["watch", &node.url("0x002"), "--token", &token];
+    let mut watch = Program::start(home.command().args(watch));
+    assert_eq!(watch.line(), "caught-up");
+    says("put ~0x002:size large");
+    assert!(watch.line().contains("0x002:size"));
+    drop(watch);
+
     // A group passes the gap, here with the first event unfinished.
     let job = "--run=[\t$CMTP_EVENT\t!=\t1\t]";
     says(&format!("sub ~orders --group billing {job} --concurrency 3 --count 2"));

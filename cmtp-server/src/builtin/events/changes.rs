@@ -15,7 +15,7 @@ use crate::builtin::events::changes::change::Write;
 use crate::builtin::events::changes::router::{Next, Router, Subscription, writes};
 use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::lines::SEGMENT;
-use crate::builtin::events::position::EventHistory;
+use crate::builtin::events::position::{EventHistory, ResumePosition};
 use crate::builtin::events::recent::Recent;
 use crate::builtin::events::start_point::{FROM, StartPoint, time_of};
 use crate::builtin::floors::Floors;
@@ -76,7 +76,7 @@ impl Feeds {
         let (target, journal) = (names::followed(call.target), self.recent.journal());
         let (from, durable) = (StartPoint::read(call.origin, FROM)?, journal.durable());
         let numbers = FeedNumbers(Floors::read(&self.index)?);
-        let first = match from {
+        let mut first = match from {
             Some(StartPoint::Number(number)) => number,
             Some(time) => numbers.of(time.number(0..durable, |entry| time_of(journal, entry))?),
             None => numbers.of(durable),
@@ -85,9 +85,19 @@ impl Feeds {
             entry if journal.base().is_pruned(entry) => Ok(None),
             entry => Ok(Some(time_of(journal, entry)?)),
         };
+        // [EVT-6] A receipt has the index of an entry, which its time tells from a lost number.
+        let mut previous = ResumePosition::read(call.origin)?;
+        if let Some(ResumePosition { sequence, time: time @ Some(_) }) = &mut previous
+            && *sequence < durable
+            && *sequence + 1 == first
+            && *time == times(numbers.of(*sequence))?
+        {
+            *sequence = numbers.of(*sequence);
+            first = *sequence + 1;
+        }
         let last = numbers.of(durable.saturating_sub(1));
         let history = EventHistory { journal, last, gaps: numbers.gaps(), times: &times };
-        let start = history.start(call.origin, first)?;
+        let start = history.start(call.origin, previous, first)?;
         let next = numbers.entry(first);
         let wants_erasures = match text(call.origin, NOTIFY)? {
             None => false,

@@ -14,7 +14,7 @@ use crate::builtin::events::groups::{self, GroupCommand, Groups};
 use crate::builtin::events::implied::{self, is_feed};
 use crate::builtin::events::lines::Event;
 use crate::builtin::events::options;
-use crate::builtin::events::position::EventHistory;
+use crate::builtin::events::position::{EventHistory, ResumePosition};
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{FROM, StartPoint};
 use crate::builtin::events::store::{self, EventStore, PAGE, Signal};
@@ -92,9 +92,11 @@ impl Channels {
             .map_or(Ok(last + 1), |from| self.store.resolve_start(&channel, last, from))?
             .max(1);
         let times = |sequence| self.store.time(&channel, sequence);
-        let gaps = store::gaps(self.store.rows(), &channel)?;
+        // [EVT-6] Among expired events, a gap's start is no longer known.
+        let expired = self.store.expired(&View::durable(self.store.rows().index()), &channel)?;
+        let gaps = store::gaps(self.store.rows(), &channel)?.above(expired);
         let history = EventHistory { journal: self.store.journal(), last, gaps, times: &times };
-        let start = history.start(call.origin, next)?;
+        let start = history.start(call.origin, ResumePosition::read(call.origin)?, next)?;
         let (signal, account) = (self.store.watch(&channel), Arc::clone(budget.account()));
         let tail = ChannelTail { store: self.store.clone(), channel, next, signal, account };
         let lines = self.store.lines().send(stream::try_unfold(tail, ChannelTail::events), budget);

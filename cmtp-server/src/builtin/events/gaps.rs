@@ -14,6 +14,12 @@ impl Gaps {
         }
     }
 
+    /// Returns the gaps that end above `number`.
+    pub(super) fn above(mut self, number: u64) -> Self {
+        self.0.retain(|gap| *gap.end() > number);
+        self
+    }
+
     pub(super) fn find(&self, number: u64) -> Option<&RangeInclusive<u64>> {
         self.0.iter().find(|gap| gap.contains(&number))
     }

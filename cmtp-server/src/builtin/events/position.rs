@@ -26,17 +26,22 @@ pub(super) struct EventHistory<'a> {
 pub(super) struct StartFields(Vec<Field>);
 
 /// The value of the field `previous`: the last event that a follower has passed.
-struct ResumePosition {
-    sequence: u64,
-    time: Option<u64>,
+pub(super) struct ResumePosition {
+    pub(super) sequence: u64,
+    pub(super) time: Option<u64>,
 }
 
 impl EventHistory<'_> {
     /// Checks a request for a stream that starts at `next`.
-    pub(super) fn start(&self, origin: &Layer, next: u64) -> Result<StartFields, Refusal> {
+    pub(super) fn start(
+        &self,
+        origin: &Layer,
+        previous: Option<ResumePosition>,
+        next: u64,
+    ) -> Result<StartFields, Refusal> {
         let before = next.saturating_sub(1);
-        match text(origin, PREVIOUS)? {
-            Some(previous) => self.check(&ResumePosition::parse(previous)?)?,
+        match previous {
+            Some(previous) => self.check(&previous)?,
             // [EVT-7] Only a restore starts a new log. On other nodes a follower may wait for a
             // future number.
             None if self.journal.log() > 0 => {
@@ -86,6 +91,10 @@ impl StartFields {
 }
 
 impl ResumePosition {
+    pub(super) fn read(origin: &Layer) -> Result<Option<Self>, Refusal> {
+        text(origin, PREVIOUS)?.map(Self::parse).transpose()
+    }
+
     fn parse(text: &str) -> Result<Self, Refusal> {
         let micros = |time: &str| time.parse::<Timestamp>().ok()?.as_microsecond().try_into().ok();
         let position = || match text.split_once(' ') {

@@ -61,7 +61,7 @@ impl GroupAction {
         let mut counts = progress.counts.map_or_else(|| group.count(view), Ok)?;
         let events = match self {
             Self::Seek(to) if *to > last + 1 => {
-                return Err(Refusal::bad_request(format!("the channel has {last} events")));
+                return Err(Refusal::bad_request(format!("the newest event is {last}")));
             }
             Self::Seek(to) => return seek(group, view, *to, counts),
             Self::Remove => return remove(group, view, progress.stored, counts),
