@@ -58,7 +58,12 @@ pub(super) fn next_hint(bytes: &[u8], from: &mut usize) -> Option<Hint> {
         let stem = search.stems.find(Input::new(bytes).range(*from..))?;
         *from = stem.end();
         let Some(names) = search.names.get(stem.pattern().as_usize() / SPELLINGS) else {
-            return Some(Hint::Claims(stem.start() + 1));
+            let start = match bytes[stem.start()] {
+                b'.' => return Some(Hint::Claims(stem.start() + 1)),
+                first => stem.start() + usize::from(first == b'"'),
+            };
+            *from = start + CODE.len();
+            return Some(Hint::Name(Name { start, end: *from, rule: Rule::Code }));
         };
         if let Some(name) = names.iter().find_map(|it| it.around(bytes, stem.range())) {
             return Some(Hint::Name(name));
@@ -107,8 +112,7 @@ static SEARCH: LazyLock<Search> = LazyLock::new(|| {
     let spellings = |stem: &str| -> [String; SPELLINGS] {
         [stem.to_owned(), stem.to_uppercase(), stem[..1].to_uppercase() + &stem[1..]]
     };
-    // The claims of a JWT follow a dot, and begin with `{"` in base64.
-    let patterns = STEMS.into_iter().flat_map(spellings).chain([".eyJ".to_owned()]);
+    let patterns = STEMS.into_iter().flat_map(spellings).chain(MARKS.map(str::to_owned));
     let stems = AhoCorasick::builder().match_kind(MatchKind::LeftmostFirst).build(patterns);
     let names = STEMS.map(|stem| {
         let split = |(name, rule): (&'static str, Rule)| {
@@ -121,7 +125,7 @@ static SEARCH: LazyLock<Search> = LazyLock::new(|| {
 });
 
 /// A name precedes those that it ends with, because the first match counts.
-pub(super) const NAMES: [(&str, Rule); 29] = [
+pub(super) const NAMES: [(&str, Rule); 28] = [
     ("access_token", Rule::Ending),
     ("api_key", Rule::Ending),
     ("api_secret", Rule::Ending),
@@ -145,14 +149,17 @@ pub(super) const NAMES: [(&str, Rule); 29] = [
     ("secret_key", Rule::Ending),
     ("security_token", Rule::Ending),
     ("session_token", Rule::Ending),
-    ("code", Rule::Code),
     ("key", Rule::Key),
     ("pass", Rule::Form),
     ("secret", Rule::Random),
     ("secret_id", Rule::Random),
     ("token", Rule::Random),
 ];
-/// Each name has one of these. The vectorized search is fastest for up to 32 patterns with 8 different starts.
-const STEMS: [&str; 7] = ["code", "key", "pass", "pwd", "rtion", "secret", "token"];
+/// Each name has one of these. The vectorized search is fastest for up to 32 patterns.
+const STEMS: [&str; 8] = ["device", "key", "pass", "pwd", "rifier", "rtion", "secret", "token"];
+/// OAuth's parameter. It would be a slow stem, because names such as `zip_code` are common.
+const CODE: &str = "code";
+/// The claims of a JWT, which follow a dot and begin with `{"` in base64, and [`CODE`] in JSON or a form.
+const MARKS: [&str; 4] = [".eyJ", "\"code", "code=", "code%"];
 /// A stem is in lower case, in upper case or capitalized.
 const SPELLINGS: usize = 3;
