@@ -42,4 +42,4 @@ def test_the_release_verifies_the_proofs_and_audits_the_decisions(shop):
     for folder in node.proofs:
         lines = world.run(BIN / "cmtp", "verify", "--pin", node.did, *sorted(folder.glob("*.cmtp")))
         assert "consistent" not in lines
-        assert "POST /mcp/tools/call/search" in lines and "POST /mcp/tools/call/refund" in lines
+        assert "POST tools/mcp/tools/call/search" in lines and "POST tools/mcp/tools/call/refund" in lines
