@@ -293,7 +293,11 @@ impl Direction {
     }
 
     fn read(&mut self, event: Event<'_>, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        self.read_part(event, pattern, gap) | self.messages.read(event, pattern, gap)
+        if self.read_part(event, pattern, gap) {
+            self.messages.stop();
+            return true;
+        }
+        self.messages.read(event, pattern, gap)
     }
 
     fn read_part(

@@ -31,6 +31,11 @@ impl Messages {
         self.current.len() + self.added + self.kept
     }
 
+    /// Ends the search, because one message has had the whole text.
+    pub(super) fn stop(&mut self) {
+        *self = Self { is_matched: true, ..Self::default() };
+    }
+
     /// Returns whether the event completes a match.
     pub(super) fn read(
         &mut self,
@@ -48,10 +53,6 @@ impl Messages {
             }
             Event::End(kind @ (MessageKind::Text | MessageKind::Binary)) => {
                 let message = mem::take(&mut self.current);
-                if pattern.extent == Extent::Anywhere && pattern.find(&message) == Hit::Match {
-                    *self = Self { is_matched: true, ..Self::default() };
-                    return false;
-                }
                 // Gemini sends its JSON in binary messages.
                 if kind == MessageKind::Text || str::from_utf8(&message).is_ok() {
                     self.joiner.add_message(&String::from_utf8_lossy(&message));
