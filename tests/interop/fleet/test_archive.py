@@ -286,7 +286,7 @@ class Failures(Single):
         self.node.wait_for_archive()
         self.assertLess(sum(self.storage.sizes(f"records/{self.prefix}/").values()), size / 10)
         self.assertEqual(self.texts("kept"), 1)
-        self.audit()
+        self.audit("--since", "2h")
 
     def test_a_restore_keeps_the_keys_that_only_the_archive_knows(self):
         # [ARC-9] [NKY-18]
@@ -327,8 +327,9 @@ class Failures(Single):
             until("it is archived", lambda: self.texts("private"))
             older = {it: self.storage.request("GET", it) for it in self.storage.list(f"keys/{self.prefix}/") if "/keys/0" in it}
             follower = next(it for it in members if it is not leader)
+            erased = follower.cmtpd("erase", "--forget", "--user", "api_key/bob", "--yes", "--root", root, code=1)
             # The killed member can't confirm the second erasure.
-            follower.cmtpd("erase", "--forget", "--user", "api_key/bob", "--yes", "--root", root, code=count - 1)
+            self.assertEqual("no call is left to erase" in erased.stderr, count == 1, erased.stderr)
             self.assertEqual(self.texts("private"), 0)
             # [ARC-19]
             for item in older.items():

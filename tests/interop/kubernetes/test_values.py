@@ -124,7 +124,7 @@ class Values(unittest.TestCase):
         values = {name: {"enabled": True} for name in ("serviceMonitor", "networkPolicy", "autoscaling")}
         values |= {"commonLabels": {"team": "a"}, "commonAnnotations": {"owner": "b"}, "policies": {"a.cedar": ""}}
         objects = render(FLEET, INGRESS, values)
-        self.assertEqual(len(objects), 12)
+        self.assertEqual(len(objects), 13)
         for name, it in objects.items():
             self.assertEqual((it["metadata"]["labels"]["team"], it["metadata"]["annotations"]["owner"]), ("a", "b"), name)
 
