@@ -222,12 +222,12 @@ async fn plain_service_receives_the_caller_identity() {
     let mut other_trace = asked(&forging);
     other_trace["headers"]["x-trace"] = "2".into();
     let cases = [
-        (other_trace, FORGED),
         (changed("/headers/cmtp-keys", "AAAA"), FORGED),
         (changed("/headers/cmtp-keys", "é"), FORGED),
         (asked(&message), &caller),
         (asked(&named), &caller),
         (asked(&forging), &caller),
+        (other_trace, FORGED),
         (changed("/payload", "00"), FORGED),
         (changed("/subject", "x"), FORGED),
         (changed("/headers/cmtp-caller", &node), FORGED),
