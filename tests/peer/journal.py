@@ -426,7 +426,9 @@ class Audit:
     def _own(self, kind: str, entry: dict, content: bytes | None) -> None:
         """What the node says of itself; read again, it adds nothing."""
         number = entry["layers"] if kind == "opened" else 0
-        require(not any((entry["opcode"], entry["status"], entry["layers"] - number, *entry["message_id"])), "entry", "no message, and not all zero")
+        # [LOG-33] The last 8 bytes are the floor of a restore.
+        zeros = entry["message_id"][:8] if kind == "opened" else entry["message_id"]
+        require(not any((entry["opcode"], entry["status"], entry["layers"] - number, *zeros)), "entry", "no message, and not all zero")
         require(content is not None, "entry", "the content of the node's own is destroyed")
         require(H(content) == entry["seal"], "entry", f"F is not the digest of the {kind}")
         text = content.decode(errors="replace")
