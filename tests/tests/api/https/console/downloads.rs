@@ -123,8 +123,7 @@ fn a_list_counts_a_zeroed_key_as_damaged_and_not_as_erased() {
     damaged[begin as usize * 64..][..64].fill(0);
     for (keys, expected) in [(damaged, [1, 1]), (intact, [1, 0])] {
         fs::write(&path, keys).unwrap();
-        let list = console.get("/shop/calls?text=none");
-        let list: Value = serde_json::from_slice(&list.body).unwrap();
+        let list = console.json("/shop/calls?text=none");
         assert_eq!(["erased", "damaged"].map(|it| list[it].as_u64().unwrap()), expected, "{list}");
     }
 }
