@@ -1277,7 +1277,7 @@ pub mod binding {
     pub const GROUPS_JOINED: &str = "groups-joined";
     /// Attribute of a grant or of a door's user: the providers whose token lacks the claim for groups.
     pub const GROUPS_MISSING: &str = "groups-missing";
-    /// Attribute of a grant: the name and a hash of `iss` of each OpenID Connect provider that contributed to it.
+    /// Attribute of a grant or of a door's user: the name and a hash of `iss` of each OpenID Connect provider that contributed to it.
     pub const LOGIN_ISSUER: &str = "login-issuer";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.
     pub const LOGIN_USER: &str = "login-user";

@@ -380,12 +380,22 @@ fn new_ids_for_users_lift_no_removal() {
     node.reload();
     assert!(is_admitted(&node));
     succeeds(&node, &["member", "remove", "corp/ada"]);
-    let cure = "renamed-from = \"corp/sub\"";
-    for changed in [&renamed, &by_dept, &format!("{by_dept}renamed-from = \"acme/sub\"\n")] {
+    let cure = "removals-cover = \"corp/dept\"";
+    let moved = table.replace("login.example", "login2.example");
+    let miscovered = format!("{by_dept}removals-cover = \"corp/sub\"\n");
+    let rejects = |changed: &str| {
         fs::write(&file, changed).unwrap();
         let output = node.cmtpd(&["reload"]);
         assert!(!is_admitted(&node), "{changed}");
-        assert!(output.exited(1).both().contains(cure), "{output:?}");
+        assert!(output.exited(1).both().contains("removals-cover = "), "{output:?}");
+    };
+    // A table that is added again counts as new.
+    for previous in [table.as_str(), ""] {
+        fs::write(&file, previous).unwrap();
+        node.cmtpd(&["reload"]).succeeded();
+        for changed in [&renamed, &by_dept, &moved, &miscovered] {
+            rejects(changed);
+        }
     }
 
     succeeds(&node, &["member", "remove", "corp/R&D"]);
@@ -418,7 +428,7 @@ fn new_ids_for_users_lift_no_removal_in_a_cluster() {
     fs::write(&file, format!("{table}max-age = 60\n")).unwrap();
     cluster.command(&apply);
     fs::write(&file, format!("{table}user = \"dept\"\n")).unwrap();
-    assert!(fails(&cluster[1], &apply).contains("renamed-from"));
-    fs::write(&file, format!("{table}user = \"dept\"\nrenamed-from = \"corp/sub\"\n")).unwrap();
+    assert!(fails(&cluster[1], &apply).contains("removals-cover"));
+    fs::write(&file, format!("{table}user = \"dept\"\nremovals-cover = \"corp/dept\"\n")).unwrap();
     cluster.command(&apply);
 }

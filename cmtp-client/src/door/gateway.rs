@@ -269,6 +269,12 @@ impl Gateway {
         node.check_user(id).await
     }
 
+    /// Returns `false` only if the node tells this shared door that its operator has removed nobody.
+    pub async fn may_have_removals(&self) -> bool {
+        let Some(node) = self.context.backend.remote() else { return true };
+        node.may_have_removals().await
+    }
+
     /// Checks that the gateway could store a small proof.
     ///
     /// # Errors

@@ -38,7 +38,7 @@ pub(super) struct IssuerTable {
     pub(super) clients: Option<Vec<String>>,
     pub(super) console_client: Option<String>,
     pub(super) user: Option<String>,
-    pub(super) renamed_from: Option<String>,
+    pub(super) removals_cover: Option<String>,
     pub(super) require_groups: Option<bool>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) attributes: BTreeMap<String, String>,
@@ -77,7 +77,7 @@ impl IssuerTable {
                 door: options.is_for_door.then_some(true),
                 clients: Some(options.clients).filter(|it| !it.is_empty()),
                 user: options.user_claim,
-                renamed_from: options.renamed_from,
+                removals_cover: options.removals_cover,
                 grant_seconds: options.grant_seconds,
                 require_groups: options.requires_groups,
                 attributes: settings.attributes.clone(),
@@ -125,11 +125,6 @@ impl IssuerTable {
         }
     }
 
-    /// Returns `NAME/CLAIM`, the form of the IDs of the provider's users.
-    fn naming(&self) -> String {
-        format!("{}/{}", self.name, self.user.as_deref().unwrap_or("sub"))
-    }
-
     /// Rejects the keys of the other kind.
     fn check_keys(&self, is_irma: bool) -> Result<(), IssuerSettingsError> {
         let of_oidc = [
@@ -145,7 +140,7 @@ impl IssuerTable {
             ("clients", self.clients.is_some()),
             ("console-client", self.console_client.is_some()),
             ("user", self.user.is_some()),
-            ("renamed-from", self.renamed_from.is_some()),
+            ("removals-cover", self.removals_cover.is_some()),
             ("require-groups", self.require_groups.is_some()),
         ];
         let of_irma = [
@@ -257,7 +252,7 @@ impl IssuerTable {
             is_for_door: self.door == Some(true),
             clients,
             user_claim: self.user.clone().map(|claim| check_text("user", claim)).transpose()?,
-            renamed_from: self.renamed_from.clone(),
+            removals_cover: self.removals_cover.clone(),
             requires_groups: self.require_groups,
             has_max_age: self.max_age.is_some(),
             grant_seconds: self.grant_seconds,
@@ -300,26 +295,48 @@ impl IssuerTable {
 }
 
 impl Config {
-    /// [ISS-33] Fails if a provider's users have other IDs than in the `config` entry with the text `entry`, unless
-    /// the provider's table confirms that change.
-    pub(crate) fn check_user_ids(&self, entry: &str) -> Result<(), ConfigError> {
-        let stored = stored_table(entry).and_then(|mut it| it.remove("issuer")?.try_into().ok());
-        let stored: Vec<IssuerTable> = stored.unwrap_or_default();
-        let is_oidc = |table: &IssuerTable| table.kind.as_deref() != Some("irma");
-        let stored = Vec::from_iter(stored.into_iter().filter(is_oidc));
-        for table in IssuerTable::all_of(self).filter(is_oidc) {
-            let same = stored.iter().find(|it| it.iss == table.iss);
-            let same = same.or_else(|| stored.iter().find(|it| it.name == table.name));
-            if let Some(former) = same.map(IssuerTable::naming)
-                && former != table.naming()
-                && table.renamed_from.as_ref() != Some(&former)
-            {
-                let error = IssuerSettingsError::Renamed { former };
-                return Err(ConfigError::Issuer { name: table.name, error });
+    /// Returns the form of the users' IDs at each OpenID Connect provider, as `NAME/CLAIM ISS`.
+    #[doc(hidden)]
+    pub fn user_ids(&self) -> Vec<String> {
+        let forms = self.issuers.iter().map(|it| {
+            let options = self.issuer_options.get(&it.name);
+            id_form(&it.name, options.and_then(|it| it.user_claim.as_deref()), &it.iss)
+        });
+        forms.collect()
+    }
+
+    /// Like [`Self::user_ids`], for the text of a `config` entry.
+    pub(crate) fn user_ids_in(entry: &str) -> Vec<String> {
+        let stored = stored_table(entry).unwrap_or_default();
+        let tables = stored.get("issuer").and_then(toml::Value::as_array).into_iter().flatten();
+        let forms = tables.filter_map(|table| {
+            let text = |key: &str| table.get(key).and_then(toml::Value::as_str);
+            Some(id_form(text("name")?, text("user"), text("iss")?))
+        });
+        forms.collect()
+    }
+
+    /// [ISS-33] Checks that the users' IDs have the `previous` forms, for which users were removed.
+    ///
+    /// # Errors
+    /// A provider has another form, and its table does not confirm that the removals cover it.
+    #[doc(hidden)]
+    pub fn check_user_ids(&self, previous: &[String]) -> Result<(), ConfigError> {
+        for (settings, form) in self.issuers.iter().zip(self.user_ids()) {
+            let ids = &form[..form.len() - settings.iss.len() - 1];
+            let options = self.issuer_options.get(&settings.name);
+            let covered = options.and_then(|it| it.removals_cover.as_deref());
+            if !previous.contains(&form) && covered != Some(ids) {
+                let error = IssuerSettingsError::NewUserIds { ids: ids.to_owned() };
+                return Err(ConfigError::Issuer { name: settings.name.clone(), error });
             }
         }
         Ok(())
     }
+}
+
+fn id_form(name: &str, claim: Option<&str>, iss: &str) -> String {
+    format!("{name}/{} {iss}", claim.unwrap_or("sub"))
 }
 
 pub(super) fn required<T>(key: &'static str, value: Option<T>) -> Result<T, IssuerSettingsError> {

@@ -46,8 +46,8 @@ pub struct IssuerOptions {
     pub clients: Vec<String>,
     /// The claim that names the user. Default: `sub`.
     pub user_claim: Option<String>,
-    /// The former `NAME/CLAIM`, whose removals the operator has repeated for the users' new IDs.
-    pub renamed_from: Option<String>,
+    /// The `NAME/CLAIM` for whose IDs the operator has repeated the removals of users.
+    pub removals_cover: Option<String>,
     /// Whether a token without the claim for groups is rejected, or has no groups. By default it is accepted,
     /// and each `forbid` for one of the provider's groups applies to it.
     pub requires_groups: Option<bool>,
@@ -268,15 +268,15 @@ pub enum IssuerSettingsError {
         /// The key.
         key: &'static str,
     },
-    /// A change of `name` or `user` would lift the removals of users.
+    /// A new provider, or a change of `name`, `iss` or `user`, could lift the removals of users.
     #[error(
-        "changing `name` or `user` gives each user a new ID, so removed users would regain access. Undo the change, \
-         pass each removed user's new ID to `cmtpd member remove` or `cmtpd fleet block`, and then make the change \
-         with renamed-from = {former:?}"
+        "this table is new, or has another `name`, `iss` or `user`, so removed users could return with new IDs. Pass \
+         each one's new ID to `cmtpd member remove` or `cmtpd fleet block`, and then add to the table: \
+         removals-cover = {ids:?}"
     )]
-    Renamed {
-        /// The former `NAME/CLAIM`.
-        former: String,
+    NewUserIds {
+        /// The new `NAME/CLAIM`.
+        ids: String,
     },
     /// Too many IRMA providers.
     #[error("too many issuers of kind \"irma\": at most {IRMA_MAX} are allowed")]

@@ -11,6 +11,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cmtp_client::door::{Gateway, Problem, RoutesError};
@@ -110,6 +111,7 @@ impl SharedDoor {
         let proofs =
             ProofFiles::new(Arc::clone(&gateway), config.proofs, node, &config.proof_secret);
         let site = Site::new(gateway, proofs);
+        site.authenticator.is_separate.store(true, Ordering::Relaxed);
         site.configure(SiteSettings {
             keys: KeySource::File(config.keys, None),
             issuers: Arc::new(config.issuers),
@@ -194,6 +196,11 @@ impl SharedDoor {
     /// [`IssuerOpenError`]. The previous providers then stay in use.
     pub fn reload_issuers(&self, config: &Config) -> Result<(), IssuerOpenError> {
         self.only.site.authenticator.reload_issuers(config)
+    }
+
+    /// Returns `false` only if the node says that its operator has removed nobody.
+    pub async fn may_have_removals(&self) -> bool {
+        self.only.site.gateway.may_have_removals().await
     }
 
     /// Checks that the node accepts this door, and updates the health check.

@@ -248,15 +248,15 @@ fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
     if config.issuers.is_empty() || shared.sessions.sessions.removed_keys().is_empty() {
         return Ok(());
     }
-    let history = shared.journal.history();
-    match NodeNotes::content(&history, shared.state.rows().index(), EntryType::CONFIG) {
-        Ok(entry) => config.check_user_ids(&String::from_utf8_lossy(&entry.unwrap_or_default()))?,
-        // A start must get past damage to this entry, to write the next one.
-        Err(error) => {
-            tracing::warn!(%error, "cannot compare the [[issuer]] tables with the previous ones")
-        }
+    let index = shared.state.rows().index();
+    // Damage to the entry must not stop a node whose configuration is unchanged.
+    if NodeNotes::read(index).is_ok_and(|it| it.config == Some(digest(config))) {
+        return Ok(());
     }
-    Ok(())
+    // Without a readable entry, every provider counts as new.
+    let entry = NodeNotes::content(&shared.journal.history(), index, EntryType::CONFIG);
+    let entry = entry.ok().flatten().unwrap_or_default();
+    Ok(config.check_user_ids(&Config::user_ids_in(&String::from_utf8_lossy(&entry)))?)
 }
 
 /// Returns the digest that identifies a configuration.

@@ -27,6 +27,7 @@ use cmtp_client::archive::{ArchiveError, NodeArchive, Part, Shelf};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::journal::Commit;
 
+use crate::config::ConfigError;
 pub(crate) use crate::storage::archive::destroy::Destruction;
 pub(crate) use crate::storage::archive::erased_message::ErasedMessage;
 pub(crate) use crate::storage::archive::lease::Lease;
@@ -102,6 +103,9 @@ pub enum UploadError {
          the old one if it may have calls that the archive lacks"
     )]
     Retired(&'static str),
+    /// The node's settings could lift its fleet's blocks.
+    #[error("this node does not serve: {0}")]
+    UserIds(Box<ConfigError>),
 }
 
 impl UploadError {

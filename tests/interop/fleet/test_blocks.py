@@ -32,6 +32,27 @@ class Blocks(Fleet):
             self.assertEqual(self.statuses(node), [200, 200])
         self.audit()
 
+    def test_other_ids_for_users_lift_no_block(self):
+        # [ISS-33] One node is new, and the other has missed the block.
+        def launch(node, more):
+            plain = node.config.read_text().split("[[issuer]]")[0]
+            table = 'name = "corp"\niss = "https://login.example"\naudience = "api"\nalgorithms = ["EdDSA"]'
+            node.config.write_text(f'{plain}\n[[issuer]]\n{table}\njwks = "http://127.0.0.1:{self.api_port}/jwks"\n{more}')
+            return node.launch()
+
+        running, stopped = (launch(self.add_node(), "") for _ in range(2))
+        self.certify(running, stopped)
+        stopped.stop()
+        self.fleet("block", "corp/ada")
+        self.certify(launch(self.add_node(), ""))
+        cure = 'removals-cover = "corp/email"'
+        changed = [launch(node, 'user = "email"') for node in (stopped, self.add_node())]
+        until("both are rejected", lambda: self.maintain(code=None) and all(cure in it.log.read_text() for it in changed))
+        for node in changed:
+            self.assertFalse(node.health().startswith("ok"))
+            node.stop()
+        self.certify(*(launch(node, f'user = "email"\n{cure}') for node in changed))
+
     def test_a_node_that_has_not_confirmed_is_named(self):
         # [FLT-17]
         cut, other = self.start(2)

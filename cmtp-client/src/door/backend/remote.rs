@@ -86,6 +86,10 @@ impl RemoteNode {
         self.removed.check(&self.channel, id).await
     }
 
+    pub(in crate::door) async fn may_have_removals(&self) -> bool {
+        self.removed.may_have_any(&self.channel).await
+    }
+
     pub(in crate::door) async fn maintain_removed_users(&self) {
         self.removed.maintain(&self.channel).await;
     }

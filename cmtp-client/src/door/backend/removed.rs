@@ -49,6 +49,17 @@ impl RemovedUsers {
         }
     }
 
+    /// Returns `false` only if the list is known to be empty. Only such a list needs to be recent.
+    pub(super) async fn may_have_any(&self, channel: &Channel) -> bool {
+        for age in [AGE_MAX, Duration::ZERO] {
+            let cached = self.newer_than(channel, age).await;
+            if !cached.keys.as_ref().is_some_and(HashSet::is_empty) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Keeps the list recent, in case the node goes down.
     pub(super) async fn maintain(&self, channel: &Channel) {
         drop(self.newer_than(channel, AGE_MAX).await);

@@ -25,6 +25,8 @@ pub(crate) struct Bearer {
     pub(crate) expires: u64,
     /// Whether it was issued to the console, which is then the only one that may accept it.
     pub(crate) is_for_console: bool,
+    /// [ISS-27] The name of its provider, with a hash of `iss`.
+    pub(crate) provider: String,
 }
 
 /// [DOR-10] The audiences of the tokens that a route accepts. By default, that is the audience of their issuer.
@@ -138,6 +140,17 @@ impl Issuers {
     /// [DOR-19] Checks that a door names a provider's user as a login would.
     pub(crate) fn check_naming(&self, user: &User) -> Result<(), Refusal> {
         let name = user.id().split('/').next();
+        if let Some(stated) = user.attribute(binding::LOGIN_ISSUER)
+            && let Some((_, hash)) = stated.split_once('/')
+            && let Some(same) = self.oidc.iter().find(|it| it.fingerprint().ends_with(hash))
+            && Some(&*same.settings.name) != name
+        {
+            let own = &same.settings.name;
+            return Err(Refusal::forbidden(format!(
+                "the door and the node have different names for one provider; its operator \
+                 must set name = {own:?} in the door's [[issuer]]"
+            )));
+        }
         let Some(issuer) = self.oidc.iter().find(|it| Some(&*it.settings.name) == name) else {
             return Ok(());
         };
@@ -197,6 +210,7 @@ impl Issuers {
         let mut user = purpose.user(&token.claims).ok_or_else(no_user)?;
         (user.groups, user.attributes) = (subject.groups, subject.attributes);
         user.attributes.remove(binding::USER_CLAIM);
+        user.attributes.remove(binding::LOGIN_ISSUER);
         // [DOR-19] The node compares the claim with its own.
         if purpose.user_claim() != SUBJECT {
             user.attributes.insert(binding::USER_CLAIM.to_owned(), purpose.user_claim().to_owned());
@@ -205,7 +219,8 @@ impl Issuers {
         let too_old = time("iat").map(|iat| iat.saturating_add(settings.max_age).saturating_add(1));
         let end = time("exp").min(too_old).unwrap_or_default();
         let is_for_console = purpose.console_client(&token.claims).is_some();
-        Ok(Bearer { user, expires: end.saturating_add(limits::OUTSIDE_LEEWAY), is_for_console })
+        let expires = end.saturating_add(limits::OUTSIDE_LEEWAY);
+        Ok(Bearer { user, expires, is_for_console, provider: issuer.fingerprint() })
     }
 }
 

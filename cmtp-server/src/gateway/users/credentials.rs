@@ -44,6 +44,8 @@ pub(crate) struct Authenticator {
     leaves_auth: watch::Sender<bool>,
     /// Whether the site is the console.
     is_console: bool,
+    /// Whether the site is a shared door, whose providers may differ from the node's.
+    pub(crate) is_separate: AtomicBool,
 }
 
 /// The place of a site's API keys.
@@ -87,6 +89,7 @@ impl Default for Authenticator {
             allows_anonymous,
             leaves_auth,
             is_console: false,
+            is_separate: AtomicBool::new(false),
         }
     }
 }
@@ -432,7 +435,12 @@ impl Authenticator {
             Ok(bearer) if bearer.is_for_console && !self.is_console => {
                 Err(invalid_token("invalid token: it was issued to the console"))
             }
-            Ok(bearer) => {
+            Ok(mut bearer) => {
+                // [DOR-19] The node compares the provider's name with its own.
+                if self.is_separate.load(Ordering::Relaxed) {
+                    let name = cmtp_spec::binding::LOGIN_ISSUER.to_owned();
+                    bearer.user.attributes.insert(name, bearer.provider.clone());
+                }
                 let Bearer { expires, is_for_console, .. } = bearer;
                 let credential = Credential::Token { expires, issuers, is_for_console };
                 let identity = Identity { user: Arc::new(bearer.user), credential };

@@ -11,6 +11,7 @@ use cmtp_codec::fleet::{Certificate, NodeState, RosterNode};
 use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Verified};
 
+use crate::config::Config;
 use crate::node::Node;
 use crate::node::fleet::known_roster::{KnownRoster, RosterFile};
 use crate::node::fleet::{Done, Membership, Order, ReportObject, StandingOrder};
@@ -75,6 +76,11 @@ impl Node {
         if !self.is_certified() {
             return Ok(false);
         }
+        if self.is_waiting_for_fleet() {
+            let own = Arc::clone(fleet);
+            let live = self.pipeline.live();
+            on_own_thread(move || own.check_user_ids(&live.config)).await?;
+        }
         match self.apply_blocks(fleet).await {
             // [FLT-17] A node MUST apply the standing order before it serves.
             Err(error) if self.is_waiting_for_fleet() => return Err(error.into()),
@@ -106,6 +112,27 @@ impl Node {
 
 /// Everything here blocks.
 impl Membership {
+    /// [ISS-33] Fails if `config` could lift a block. The fleet's newest report stands for the previous
+    /// configuration, which a new node lacks.
+    fn check_user_ids(&self, config: &Config) -> Result<(), UploadError> {
+        let Some(known) = self.known() else { return Ok(()) };
+        if config.issuers.is_empty() || !known.blocks.iter().any(|(_, is_blocked)| *is_blocked) {
+            return Ok(());
+        }
+        for state in [NodeState::Active, NodeState::Retired] {
+            let mut stated = Vec::new();
+            for listed in known.roster.nodes.iter().filter(|it| it.state == state) {
+                let stored = ReportObject::read(&self.archive.node(listed.did))?.report();
+                stated.extend(stored.and_then(|it| Some((it.time, it.report.user_ids?))));
+            }
+            if let Some((_, previous)) = stated.iter().max() {
+                let checked = config.check_user_ids(previous);
+                return checked.map_err(|error| UploadError::UserIds(Box::new(error)));
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the roster, and returns this node's line.
     fn read_roster(&self, volume: &Volume) -> Result<Option<RosterNode>, UploadError> {
         if !self.state.lock().is_resumed {

@@ -33,6 +33,8 @@ pub(crate) struct NodeReport {
     pub(crate) silence: Pace,
     /// The digest of the blocks that it has applied.
     pub(crate) blocks: Option<String>,
+    /// [ISS-33] The forms of the users' IDs with which it has last served. A stored report may lack them.
+    pub(crate) user_ids: Option<Vec<String>>,
     /// Until it is certified, the keys that it has removed from its team as a single node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) removed: Vec<String>,

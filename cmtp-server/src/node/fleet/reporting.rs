@@ -92,6 +92,8 @@ impl Node {
                 is_behind,
                 silence: pace,
                 blocks: state.blocks.map(|it| it.to_string()),
+                user_ids: (occasion == Occasion::Start || !is_waiting)
+                    .then(|| live.config.user_ids()),
                 removed,
                 unsearched: unsearched
                     .map(|(id, it)| (id.clone(), it.unsearched.clone()))
@@ -165,7 +167,10 @@ impl Draft {
             Occasion::Stop => false,
         };
         if !is_unwanted {
-            fleet.lease.renew(self.pace.lease(), || object.write(&self.report, &self.keys))?;
+            let mut report = self.report.clone();
+            // A node that waits may have settings with which it must not serve.
+            report.user_ids = report.user_ids.or_else(|| object.report()?.report.user_ids);
+            fleet.lease.renew(self.pace.lease(), || object.write(&report, &self.keys))?;
             fleet.reported.lock().last = Some((self.report.clone(), Instant::now()));
         }
         Ok(())

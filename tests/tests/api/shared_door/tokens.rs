@@ -328,3 +328,27 @@ fn the_door_and_the_node_name_users_alike() {
     assert!(check(json!({ "login": "l" })).succeeded().out().contains("user corp/l"));
     assert!(check(json!({ "login": "l", "azp": "web" })).exited(1).err().contains("door accepts"));
 }
+
+#[test]
+fn a_doors_name_for_a_provider_lifts_no_removal() {
+    // [ISS-33] Only the door has this provider.
+    let shared = Shared::process("permit (principal, action, resource);", &[]);
+    let file = shared.state.file("door.toml");
+    let table = fs::read_to_string(&file).unwrap();
+    let renamed = table.replace("\"corp\"", "\"acme\"");
+    let call = call_with(json!({}));
+    shared.passes(&call);
+    shared.scene.node.cmtpd(&["member", "remove", "corp/ada"]).succeeded();
+    fs::write(&file, &renamed).unwrap();
+    let cure = "removals-cover = \"acme/sub\"";
+    until("the door rejects the table", || shared.door.log().contains(cure).then_some(()));
+    shared.rejects(&call, 403);
+    configure(&shared, cure, &call, 200);
+
+    // [DOR-19] The node has it under another name.
+    let config = shared.scene.node.data().join("cmtpd.toml");
+    let own = fs::read_to_string(&config).unwrap() + &table + "removals-cover = \"corp/sub\"\n";
+    fs::write(&config, own).unwrap();
+    shared.scene.node.cmtpd(&["reload"]).succeeded();
+    assert!(shared.rejects(&call, 403).contains("must set name = "));
+}

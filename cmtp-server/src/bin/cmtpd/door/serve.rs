@@ -139,6 +139,8 @@ impl Serve {
         let starting = self.start(&state, &node, &caller, config);
         let Ok(door) = shutdown.or(starting).await else { return Ok(()) };
         let door = door?;
+        reload::check_user_ids(&door, &node, &state.directory).await?;
+        reload::store_user_ids(&node, &state.directory)?;
         enrol::suggest_first_key(&state)?;
         if let Some(monitoring) = &monitoring {
             print_line(format_args!(
@@ -168,7 +170,7 @@ impl Serve {
         let is_finished = tokio::select! {
             served = door.serve(listener, monitoring) => served?,
             _second = signals => false,
-            never = reload::follow_issuers(&door, &self.data, hangup) => match never {},
+            never = reload::follow_issuers(&door, &self.data, &state.directory, hangup) => match never {},
         };
         if !is_finished {
             tracing::warn!("calls in flight were abandoned, and have no proof");
