@@ -68,6 +68,7 @@ impl HttpsNode {
     /// # Errors
     /// See [`HttpsError::may_have_arrived`].
     pub async fn call(&self, request: HttpsRequest) -> Result<HttpsResponse, HttpsError> {
+        Box::pin(self.0.update_revocations()).await;
         if !request.method.is_safe() {
             Box::pin(self.check_key_list()).await?;
         }

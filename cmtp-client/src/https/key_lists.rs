@@ -1,5 +1,6 @@
 //! The key lists that responses have brought, in memory and in the home directory.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cmtp_codec::inline::{self, BadProof};
@@ -13,8 +14,8 @@ pub(super) struct KeyLists {
     stored: Option<KnownKeys>,
     lists: RwLock<Vec<Arc<Verified<KeyList>>>>,
     notify: Option<fn(&str)>,
-    /// The nodes that the stored roster of the pinned fleet has revoked.
-    revoked: Vec<PublicKey>,
+    /// The nodes that the pinned fleet is known to have revoked.
+    pub(super) revoked: RwLock<BTreeSet<PublicKey>>,
     /// The list of the latest response, if that was sealed with a key that another list has replaced.
     pub(super) outdated: RwLock<Option<Arc<Verified<KeyList>>>>,
 }
@@ -26,6 +27,7 @@ impl KeyLists {
         notify: Option<fn(&str)>,
     ) -> Self {
         let lists = stored.as_ref().and_then(|it| it.all().ok()).unwrap_or_default();
+        let revoked = RwLock::new(BTreeSet::from_iter(revoked));
         Self { stored, lists: RwLock::new(lists), notify, revoked, outdated: RwLock::default() }
     }
 
@@ -38,7 +40,7 @@ impl KeyLists {
     /// [INL-6] Returns the objection of another list to a seal that `own` allows.
     pub(super) fn objection(&self, seal: &Seal, own: &KeyList) -> Option<BadProof> {
         // [FLT-6] A new call is never under the tree that the roster lists.
-        if self.revoked.contains(&own.root) {
+        if self.revoked.read().contains(&own.root) {
             return Some(BadProof::RevokedNode);
         }
         if self.lists.read().iter().any(|it| it.root == own.root && it.is_marked(&seal.key)) {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::{ProxyUse, client_builder, text};
@@ -16,6 +16,7 @@ use cmtp_spec::limits;
 use parking_lot::Mutex;
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::home::Home;
@@ -77,6 +78,9 @@ pub(super) struct Listener {
     /// Set once a document has named the endpoint of an MCP route.
     mcp: OnceLock<McpEndpoint>,
     token: Token,
+    home: Option<Home>,
+    /// The start of the last search for a fleet's revoked nodes.
+    revocations_checked: Mutex<Instant>,
     /// The connections that have last reached each node of a fleet.
     by_node: Mutex<HashMap<PublicKey, Client>>,
 }
@@ -124,18 +128,10 @@ impl HttpsNode {
         let pin = document::pin_in(&found).map_err(|cause| invalid(&cause))?;
         check_pin(&url, pin, &options)?;
         let home = options.home.as_ref();
-        let mut revoked = revoked_nodes(home, pin)?;
-        // [INL-14] A revoked node could as well state no number, so a failure stops no call.
-        if document::revoked_in(&found) > revoked.len() as u64
-            && let Some((roster, text)) = fetch_roster(&client, &url, &token, pin).await
-        {
-            revoked.extend(roster.revoked());
-            // A home directory may be read-only.
-            let _optional = home.map(|it| known_rosters::advance(it, &roster, &text));
-        }
+        let revoked = revoked_nodes(home, pin)?;
         let key_lists = KeyLists::new(home.map(KnownKeys::in_home), revoked, options.notify);
         let body_max = body_max.min(BODY_MAX);
-        Ok(Self(Arc::new(Listener {
+        let listener = Listener {
             client,
             url: url.with_path("/", None),
             pin,
@@ -144,8 +140,12 @@ impl HttpsNode {
             key_lists,
             mcp: document::mcp_in(&found).map(OnceLock::from).unwrap_or_default(),
             token,
+            home: options.home,
+            revocations_checked: Mutex::new(Instant::now()),
             by_node: Mutex::default(),
-        })))
+        };
+        listener.learn_revocations(&found).await;
+        Ok(Self(Arc::new(listener)))
     }
 
     /// Returns the node or the fleet that signs the proofs.
@@ -178,12 +178,7 @@ impl HttpsNode {
         if let Some(endpoint) = self.mcp() {
             return Some(endpoint);
         }
-        let url = self.0.url.with_path(inline::DOCUMENT_PATH, None);
-        let fetched =
-            exchange(self.0.client.get(url.0), document::SIZE_MAX, OPEN_TIMEOUT).await.ok()?;
-        let found =
-            document::parse(&fetched.body).ok().filter(|_| fetched.status == StatusCode::OK)?;
-        let endpoint = document::mcp_in(&found)?;
+        let endpoint = document::mcp_in(&self.0.fetch_document().await?)?;
         Some(self.0.mcp.get_or_init(|| endpoint))
     }
 
@@ -267,6 +262,47 @@ impl HttpsNode {
 }
 
 impl Listener {
+    /// [INL-14] Searches for a fleet's newly revoked nodes, unless the last search is recent.
+    pub(super) async fn update_revocations(&self) {
+        {
+            let mut checked = self.revocations_checked.lock();
+            if self.pin.fleet().is_none() || checked.elapsed() < REVOCATIONS_AGE {
+                return;
+            }
+            *checked = Instant::now();
+        }
+        // An audit or another client may have stored a newer roster.
+        let stored = revoked_nodes(self.home.as_ref(), self.pin).unwrap_or_default();
+        self.key_lists.revoked.write().extend(stored);
+        let update = async {
+            if let Some(found) = self.fetch_document().await {
+                self.learn_revocations(&found).await;
+            }
+        };
+        let _or_next_time = timeout(REVOCATIONS_TIMEOUT, update).await;
+    }
+
+    /// [INL-14] Fetches the roster if the document `found` counts more revoked nodes than are known. A revoked
+    /// node could as well state no number, so a failure stops no call.
+    async fn learn_revocations(&self, found: &Value) {
+        let known = self.key_lists.revoked.read().len() as u64;
+        if document::revoked_in(found) > known
+            && let Some((roster, text)) =
+                fetch_roster(&self.client, &self.url, &self.token, self.pin).await
+        {
+            self.key_lists.revoked.write().extend(roster.revoked());
+            // A home directory may be read-only.
+            let _optional = self.home.as_ref().map(|it| known_rosters::advance(it, &roster, &text));
+        }
+    }
+
+    async fn fetch_document(&self) -> Option<Value> {
+        let url = self.url.with_path(inline::DOCUMENT_PATH, None);
+        let fetched =
+            exchange(self.client.get(url.0), document::SIZE_MAX, OPEN_TIMEOUT).await.ok()?;
+        document::parse(&fetched.body).ok().filter(|_| fetched.status == StatusCode::OK)
+    }
+
     /// Adds the token to the headers of a request for `url`.
     pub(super) fn authorize(
         &self,
@@ -456,6 +492,9 @@ pub(super) const OUTDATED: &str = "the node has gone back to an older key list, 
 const API_KEY_PREFIX: &str = "cmtp_";
 /// A listener can't make a client hold more of one body.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;
+/// One call in this time waits for the listener's document.
+const REVOCATIONS_AGE: Duration = Duration::from_secs(30);
+const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(5);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exceeds the time that a node gives its signer and its authority together.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(60);

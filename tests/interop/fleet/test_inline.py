@@ -1,11 +1,14 @@
 """Calls to a fleet whose proofs arrive as the response."""
 
+import contextlib
+import http.client
 import json
 import re
 import socket
+import subprocess
 
 from fleets import Fleet
-from scene import send
+from scene import BIN, free_port, send
 from storage import Line, until
 
 
@@ -109,3 +112,27 @@ class InlineProofs(Fleet):
         self.assertIn("has revoked the node", self.cmtp("verify", forged, "--pin", self.pin, code=5).stdout)
         rejected = self.cmtp("call", f"http://localhost:{stolen.port}/v1/orders", "--token", self.ada, code=4)
         self.assertIn("its fleet has revoked", rejected.stderr)
+
+    def test_a_running_door_learns_of_a_revocation(self):
+        # [INL-14]
+        stolen, other = self.start(2)
+        balancer, port = Balancer(self, [other]), free_port()
+        command = [BIN / "cmtp", "door", balancer.url, "--token", self.ada, "--listen", f"127.0.0.1:{port}"]
+        door = subprocess.Popen(command, env=self.environment, stdout=subprocess.DEVNULL)
+        self.addCleanup(door.wait)
+        self.addCleanup(door.kill)
+
+        def status():
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+                connection.request("GET", "/v1/orders")
+                return connection.getresponse().status
+
+        until("the door serves", lambda: status() == 200)
+        stolen.line.cut()
+        self.fleet("retire", stolen.name, "--revoke", "--yes")
+        until("the door has the roster", lambda: status() == 200 and list(self.folder.rglob("archives/*.roster")), 120)
+        balancer.order = [stolen]
+        other.stop()
+        self.assertEqual(stolen.get("/", self.ada).status, 200)
+        until("the door reaches the stolen node", lambda: status() and stolen in balancer.reached)
+        self.assertEqual(status(), 502)
