@@ -28,7 +28,8 @@ impl Kept {
     /// Reads the segment that starts at entry `first`. Every commit with an entry from `tail` on is kept.
     ///
     /// # Errors
-    /// If a commit is damaged, and may be needed. A repair needs it in its place.
+    /// If a commit is damaged, and may be needed. A repair needs it in its place. After the base, that is only known
+    /// once the segment's calls have expired.
     pub(super) fn read(
         journal: &Journal,
         index: &Index,
@@ -36,6 +37,7 @@ impl Kept {
         tail: u64,
     ) -> io::Result<Self> {
         let mut kept = Self::default();
+        let mut needed_damage = None;
         for item in journal.items_of(first)? {
             let item = item?;
             let entries = item.entries();
@@ -55,7 +57,7 @@ impl Kept {
                 kept.has_unexpired_call |= ends_unexpired_call(at, piece);
             }
             match (is_kept, damage) {
-                (true, Some(damage)) => return Err(damage.into()),
+                (true, Some(damage)) => needed_damage = needed_damage.or(Some(damage)),
                 (true, None) => {
                     kept.commits.push(entries);
                     kept.bytes += commit.size() - emptied;
@@ -64,7 +66,11 @@ impl Kept {
                 (false, _) => kept.other_bytes += commit.size(),
             }
         }
-        Ok(kept)
+        let awaits_retention = kept.has_unexpired_call && first >= journal.base().index;
+        match needed_damage {
+            Some(damage) if !awaits_retention => Err(damage.into()),
+            _ => Ok(kept),
+        }
     }
 
     /// Adds the commits of a later file.
