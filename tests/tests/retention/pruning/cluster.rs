@@ -57,7 +57,9 @@ async fn members_prune_and_catch_up_with_a_pruned_leader() {
     .await;
     for id in [absent, new] {
         let data = cluster[id].data();
-        assert!(base_in(data).index >= end && strays(data).is_empty(), "member {id}");
+        assert!(base_in(data).index >= end, "member {id}");
+        // The member may be pruning further.
+        until("the old files are gone", async || strays(data).is_empty()).await;
     }
 
     // The imported journal has the old state, and its log proves an old entry.

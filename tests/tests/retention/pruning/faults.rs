@@ -124,7 +124,8 @@ async fn damage_to_a_needed_commit_stops_pruning_until_a_repair() {
     let mut scene = Scene::new("age = \"3h\"");
     scene.says("call ~0xS:echo -d old-echo");
     let call = scene.pieces().into_iter().rfind(|it| it.entry.opcode == Opcode::S).unwrap();
-    scene.add_entries(300);
+    // The base stops before the write's segment, and keeps the last tile before it. The call must be in an earlier one.
+    scene.add_entries(600);
     scene.says("put ~0x001:color red");
     let Hidden { content, keys, .. } = scene.last_write().hidden;
     scene.add_entries(600);
