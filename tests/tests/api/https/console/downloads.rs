@@ -98,13 +98,20 @@ fn a_download_breaks_off_if_the_journal_is_unreadable() {
     let records = files(&console.scene.node.data().join("journal"), &["records"]);
     // [JRN-24] Damage costs only its own calls, and the result lists them.
     fs::File::options().write(true).open(&records[0]).unwrap().set_len(100).unwrap();
-    let list: Value = serde_json::from_slice(&console.get("/shop/calls?text=none").body).unwrap();
+    let list = console.json("/shop/calls?text=none");
     assert!(list["unsearched"][0]["reason"].to_string().contains("damaged"), "{list}");
     fs::remove_file(&records[0]).unwrap();
     let list =
         request(&console.admin, "/shop/calls?format=csv&text=ok").try_to(&console.door.address);
     assert!(list.is_err(), "{list:?}");
-    assert_eq!(console.get("/shop/calls?text=none").status(), 503);
+    // A page may end before it reaches the file.
+    let mut response = console.get("/shop/calls?text=none");
+    while response.status() == 200 {
+        let page: Value = serde_json::from_slice(&response.body).unwrap();
+        let cursor = page["cursor"].as_str().expect("the list does not end");
+        response = console.get(&format!("/shop/calls?text=none&cursor={cursor}"));
+    }
+    assert_eq!(response.status(), 503);
 }
 
 #[test]
