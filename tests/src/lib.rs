@@ -339,12 +339,12 @@ impl Node {
         assert_eq!(self.wait().code(), Some(0), "the node stops in order");
     }
 
-    /// Runs `cmtpd` with this node's data directory. `cmtpd journal` waits as [`Node::data`] does.
+    /// Runs `cmtpd` with this node's data directory. `cmtpd journal` and a dry run wait as [`Node::data`] does.
     ///
     /// # Panics
     /// If it does not start.
     pub fn cmtpd(&self, arguments: &[&str]) -> Output {
-        if arguments.first() == Some(&"journal") {
+        if arguments.first() == Some(&"journal") || arguments.contains(&"--dry-run") {
             self.capture.await_entries();
         }
         Command::new(&self.program)

@@ -100,7 +100,7 @@ fn calls_under_another_key_of_the_fingerprints_are_listed() {
     let mut public = Public::open("");
     public.fail(with("sk_1", "GET /acme/before"));
     public.named(with("sk_2", "GET /globex/before"), "globex");
-    public.scene.node.kill();
+    public.scene.node.stop();
     public.scene.node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
     public.scene.node.restart();
     public.named(with("sk_1", "GET /acme/named"), "acme");
