@@ -282,6 +282,12 @@ fn erasure_needs_a_whole_word_in_the_most_decoded_reading() {
         r#"Jo<a href="mailto:zoe@example.com">write</a>"#,
         "<em>zoe</em>@example.com",
         "zoe@&#8203;exam&shy;ple.com",
+        "zoe&#64example.com",
+        "zo&#x65&#X40;example&#0046com",
+        "<b>zoe</b>@exam&shyple.com",
+        "To:&nbspzoe@example.com&nbspand others",
+        "zoe&amp#64example.com",
+        "to=zoe@example.com&region=eu",
         "&amp;lt;zoe@example.com&amp;gt;",
         r#""Jo\nzoe@example.com""#,
         "<b>jo</b>zoe@example.com, zoe@example.com",
@@ -291,7 +297,10 @@ fn erasure_needs_a_whole_word_in_the_most_decoded_reading() {
     // Each further slice of this body begins within an entity.
     let sliced = format!("{:!<2048}", "o&#39;zoe@example.com").repeat(150);
     let wrapped = BASE64.encode(format!("{:>54}zoe@example.com", "jo").as_bytes());
-    let named: [&str; 16] = [
+    let named: [&str; 19] = [
+        "jo&shyzoe@example.com",
+        "o&#39zoe&#64example.com",
+        "zoe&#64example.com&#46au",
         "jo&shy;zoe@example.com",
         "o&amp;#39;zoe@example.com",
         "o%26amp%3B%2339%3Bzoe@example.com",

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use html_escape::decode_html_entities_to_vec;
+use htmlize::{Context, unescape_bytes_in};
 use memchr::{memchr, memchr3};
 
 use crate::body_text::BodyText;
@@ -28,10 +28,13 @@ pub(crate) fn any_embedded(
     let mut layer = Cow::Borrowed(bytes);
     for depth in 0..=DEPTH_MAX {
         let mut is_found = false;
-        let text = without_escapes(&layer, is_partial, |step| {
-            is_found = is_found || read(step, &mut *matches)
-        });
-        if is_found || without_markup(&text).is_some_and(|it| matches(&it)) {
+        let mut visit = |step: &[u8]| is_found = is_found || read(step, &mut *matches);
+        let text = without_escapes(&layer, is_partial, &mut visit);
+        // In the text of a page, a browser also decodes the `&uuml` of `M&uumlller`.
+        let page = without_entities(&text, Context::General).inspect(|it| visit(it));
+        let page = page.as_deref().map(|it| decoded(it, Context::General, is_partial, &mut visit));
+        let mut is_shown = |html: &[u8]| without_markup(html).is_some_and(|it| matches(&it));
+        if is_found || is_shown(&text) || page.as_deref().is_some_and(is_shown) {
             return true;
         }
         let inner = Base64Texts::of(&text, length_max);
@@ -57,15 +60,25 @@ pub(crate) fn has_unread_layer(bytes: &[u8]) -> bool {
 
 /// Returns the bytes without escapes and HTML entities, in any order. Sets `is_partial` if some are left.
 ///
-/// `visit` gets the result of each step beyond [`unescaped`].
+/// It reads entities as in an attribute, so the `&reg` of `&region=eu` stays. `visit` gets the result of each step
+/// beyond [`unescaped`].
 pub(crate) fn without_escapes<'a>(
     bytes: &'a [u8],
+    is_partial: &mut bool,
+    visit: impl FnMut(&[u8]),
+) -> Cow<'a, [u8]> {
+    decoded(bytes, Context::Attribute, is_partial, visit)
+}
+
+fn decoded<'a>(
+    bytes: &'a [u8],
+    context: Context,
     is_partial: &mut bool,
     mut visit: impl FnMut(&[u8]),
 ) -> Cow<'a, [u8]> {
     let mut text = unescaped(bytes);
     for step in 0..=STEPS_MAX {
-        let next = match without_entities(&text) {
+        let next = match without_entities(&text, context) {
             Some(next) => next,
             None => match unescaped(&text) {
                 Cow::Owned(next) => next,
@@ -114,14 +127,11 @@ fn is_inline(tag: &[u8]) -> bool {
 }
 
 /// Returns `None` if there is nothing to decode.
-fn without_entities(bytes: &[u8]) -> Option<Vec<u8>> {
-    memchr(b'&', bytes)?;
-    let mut text = Vec::new();
-    for chunk in bytes.utf8_chunks() {
-        decode_html_entities_to_vec(chunk.valid(), &mut text);
-        text.extend_from_slice(chunk.invalid());
+fn without_entities(bytes: &[u8], context: Context) -> Option<Vec<u8>> {
+    match unescape_bytes_in(bytes, context) {
+        Cow::Owned(text) => Some(text),
+        Cow::Borrowed(_) => None,
     }
-    (text != bytes).then_some(text)
 }
 
 /// Levels of Base64.
@@ -155,7 +165,7 @@ mod tests {
         for (bytes, text, is_found) in [
             ("M&uuml;ller &amp; S&#246;hne&#x21;", "Müller & Söhne!", true),
             ("M&amp;uuml;ller", "Müller", true),
-            ("&&;&#;&#xd800;&yuml;&omega;&", "&&;&#;&#xd800;ÿω&", true),
+            ("&&;&#;&#xd800;&yuml;&omega;&", "&&;&#;\u{fffd}ÿω&", true),
             (r#"{"name":"TcO8bGxlcg=="}"#, "Müller", true),
             ("/users/TcO8bGxlcg", "Müller", true),
             ("TcO8bGxlcgA=", "Müller", false),

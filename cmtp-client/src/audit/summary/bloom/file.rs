@@ -139,7 +139,7 @@ fn nonce(number: u64) -> Nonce {
 
 /// Change the number with the encoding, with that of a summary's rows, and whenever a search decodes more or less
 /// of a call. An older filter would hide such matches.
-const MAGIC: &[u8] = b"cmtp filter 6\n";
+const MAGIC: &[u8] = b"cmtp filter 7\n";
 const SALT: usize = 16;
 const PREFIX: usize = MAGIC.len() + SALT + 4;
 const PAGE: usize = 4096;
