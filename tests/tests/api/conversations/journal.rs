@@ -42,6 +42,9 @@ fn erasure_finds_text_that_is_split_over_messages() {
     let door = duplex.own_door();
     let audio = r#"{"type":"audio.delta","delta":"AAAA"}"#;
     let long = format!("{{\"noise\":\"{}\"}}", "no ".repeat(20_000));
+    let token = r#"{"text":"PART"}"#;
+    let signed = r#"{"user":"zoe@example.com","text":"PART"}"#;
+    let delta = r#"{"choices":[{"index":0,"delta":{"content":"PART"}}]}"#;
     let mut calls = Vec::new();
     // Each row has the first byte of the frames, the message of a part, and the messages before the last part.
     for (first, message, between, parts, is_erased) in [
@@ -58,6 +61,16 @@ fn erasure_finds_text_that_is_split_over_messages() {
         (0x81, r#"{"text":"PART"}"#, vec![&*long; 5], ["", "zoe@", "example.com"], true),
         (0x81, r#"{"text":"PART"}"#, vec![], ["jo", "zoe@", "example.com"], false),
         (0x81, r#"{"text":"PART"}"#, vec![&*long; 5], ["zoe@", "example.com", ".au"], false),
+        // One message has the whole address, and its neighbors decide.
+        (0x81, "PART", vec![], ["to ", "zoe@example.com", ".au"], false),
+        (0x81, token, vec![], ["jo", "zoe@example.com", " wrote"], false),
+        (0x81, delta, vec![audio], ["to ", "zoe@example.com", "pany.org"], false),
+        (0x82, token, vec![&*long; 5], ["to ", "zoe@example.com", ".au"], false),
+        (0x81, delta, vec![audio], ["to ", "zoe@example.com", " today"], true),
+        (0x81, token, vec![], ["hello", "to zoe@example.com today", "bye"], true),
+        (0x81, token, vec![], ["zoe@example.com", ".au, ", "zoe@example.com"], true),
+        (0x81, signed, vec![&*long; 5], ["one", "two", "three"], true),
+        (0x81, r#"{"PART":1}"#, vec![], ["jo", "zoe@example.com", ".au"], true),
     ] {
         let mut chat = duplex.api.converse(&door);
         let [one, two, three] = parts.map(|part| message.replace("PART", part));
@@ -73,6 +86,9 @@ fn erasure_finds_text_that_is_split_over_messages() {
     duplex.audit();
     // The calls with a longer word are kept and listed.
     let output = duplex.node.cmtpd(&["erase", "--redact", "--text", "zoe@example.com", "--yes"]);
+    let kept = calls.iter().filter(|(_, is_erased)| !is_erased).count();
+    let output = output.exited(1);
+    assert_eq!(output.err().matches("  entry ").count(), kept, "{}", output.err());
     for (row, (id, is_erased)) in calls.iter().enumerate() {
         let view = parsed(&audit(&duplex, "show", &[id, "--json"]));
         assert_eq!(view["content"] != "readable", *is_erased, "row {row}: {}", output.err());

@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
 
+use crate::body_text::CUT;
 use crate::body_text::shapes::{JoinedEvents, KnownTexts};
 
 /// The content of a stream.
@@ -124,9 +125,18 @@ impl Joiner {
         self.add_event(None, if array.starts_with("[\"") { array } else { data });
     }
 
-    /// Returns the known and the guessed texts, which a search may shorten.
-    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        self.known.texts_mut().chain(self.guessed.iter_mut().map(|it| &mut it.text))
+    /// Returns each text, which a search may shorten, and whether it is of a known API.
+    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = (&mut String, bool)> {
+        let guessed = self.guessed.iter_mut().map(|it| (&mut it.text, false));
+        self.known.texts_mut().map(|it| (it, true)).chain(guessed)
+    }
+
+    /// Returns the string of each place that only repeats it, until a search shortens that text.
+    pub(crate) fn repeated(&self) -> impl Iterator<Item = &str> {
+        let is_whole = |it: &&Guess| !it.text.starts_with(char::from(CUT));
+        let all =
+            self.guessed.iter().filter(|it| it.is_constant && it.text.len() > it.first_length);
+        all.filter(is_whole).filter_map(|it| it.text.get(..it.first_length))
     }
 
     /// Returns whether a limit left parts out.

@@ -264,13 +264,14 @@ impl TextSearch {
     ///
     /// The rest of the current bodies is searched without decoding, which is a gap.
     pub fn release(&mut self) -> bool {
-        let parts = self.directions.iter_mut().flat_map(Direction::parts);
         let mut is_found = false;
-        for part in parts.filter(|part| part.buffered() > 0) {
-            SearchGap::Crowded.note(&mut self.gap);
-            is_found |= part.release(&self.pattern, &mut self.gap);
-        }
         for direction in &mut self.directions {
+            let mut is_in_part = false;
+            for part in direction.parts().filter(|part| part.buffered() > 0) {
+                SearchGap::Crowded.note(&mut self.gap);
+                is_in_part |= part.release(&self.pattern, &mut self.gap);
+            }
+            is_found |= is_in_part && direction.messages.accept(&self.pattern);
             is_found |= direction.messages.release(&self.pattern, &mut self.gap);
         }
         is_found
@@ -293,11 +294,8 @@ impl Direction {
     }
 
     fn read(&mut self, event: Event<'_>, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        if self.read_part(event, pattern, gap) {
-            self.messages.stop();
-            return true;
-        }
-        self.messages.read(event, pattern, gap)
+        self.read_part(event, pattern, gap) && self.messages.accept(pattern)
+            || self.messages.read(event, pattern, gap)
     }
 
     fn read_part(
@@ -341,7 +339,7 @@ impl Direction {
         for part in self.parts() {
             is_found |= part.end(pattern, gap);
         }
-        is_found | self.messages.end(pattern, gap)
+        (is_found && self.messages.accept(pattern)) | self.messages.end(pattern, gap)
     }
 
     fn parts(&mut self) -> impl Iterator<Item = &mut Part> {

@@ -13,6 +13,9 @@ use crate::conversation::search::terms::Terms;
 /// The messages of one side, joined like the events of a stream.
 ///
 /// The joined texts are searched in overlapping slices, so a conversation may have any length.
+///
+/// [ERA-10] A message may be a document or a part of a word. So an erasure decides at the end, and by the joined texts
+/// if they have its text.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Messages {
     /// The start of the current message.
@@ -24,6 +27,12 @@ pub(super) struct Messages {
     kept: usize,
     /// Whether one message has had the whole text, which a later entry must not report again.
     is_matched: bool,
+    /// Whether the side has begun a message.
+    has_begun: bool,
+    /// For an erasure, the best occurrences in the texts of known APIs, in the other texts, and in a single message.
+    known: Hit,
+    guessed: Hit,
+    single: Hit,
 }
 
 impl Messages {
@@ -31,9 +40,14 @@ impl Messages {
         self.current.len() + self.added + self.kept
     }
 
-    /// Ends the search, because one message has had the whole text.
-    pub(super) fn stop(&mut self) {
-        *self = Self { is_matched: true, ..Self::default() };
+    /// Notes that one message or body has had the whole text. Returns whether that is a match already.
+    pub(super) fn accept(&mut self, pattern: &Pattern) -> bool {
+        if self.has_begun && pattern.extent.is_for_erasure() {
+            self.single = Hit::Match;
+        } else {
+            *self = Self { is_matched: true, ..Self::default() };
+        }
+        self.is_matched
     }
 
     /// Returns whether the event completes a match.
@@ -45,23 +59,28 @@ impl Messages {
     ) -> bool {
         match event {
             _ if self.is_matched => {}
-            Event::Begin(MessageKind::Text | MessageKind::Binary) => self.current.clear(),
+            Event::Begin(MessageKind::Text | MessageKind::Binary) => {
+                self.has_begun = true;
+                self.current.clear();
+            }
             Event::Content(MessageKind::Text | MessageKind::Binary, bytes) => {
                 // One more byte tells the joiner that the message is too long.
                 let room = EVENT_MAX + 1 - self.current.len();
                 self.current.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
             }
-            Event::End(kind @ (MessageKind::Text | MessageKind::Binary)) => {
-                let message = mem::take(&mut self.current);
-                // Gemini sends its JSON in binary messages.
-                if kind == MessageKind::Text || str::from_utf8(&message).is_ok() {
-                    self.joiner.add_message(&String::from_utf8_lossy(&message));
-                    self.added += message.len();
-                }
-            }
+            Event::End(kind @ (MessageKind::Text | MessageKind::Binary)) => self.join(kind),
             _ => {}
         }
         self.added > SLICE.max(self.kept) && self.search_slice(BodyText::MAX, pattern, gap)
+    }
+
+    fn join(&mut self, kind: MessageKind) {
+        let message = mem::take(&mut self.current);
+        // Gemini sends its JSON in binary messages.
+        if kind == MessageKind::Text || str::from_utf8(&message).is_ok() {
+            self.joiner.add_message(&String::from_utf8_lossy(&message));
+            self.added += message.len();
+        }
     }
 
     /// Searches and frees all but a few bytes. The caller notes the gap of an unfinished message.
@@ -72,11 +91,45 @@ impl Messages {
 
     /// Searches the rest of the texts.
     pub(super) fn end(&mut self, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-        let mut joiner = mem::take(self).joiner;
-        if joiner.is_partial() {
+        // An unfinished message may continue a word too.
+        if !self.current.is_empty() {
+            self.join(MessageKind::Binary);
+        }
+        if self.joiner.is_partial() {
             SearchGap::Body(TextGap::Unjoined).note(gap);
         }
-        joiner.texts_mut().any(|text| find(text, pattern, gap))
+        self.search("", pattern);
+        let Self { known, guessed, single, .. } = mem::take(self);
+        let hit = match pattern.extent.is_for_erasure() {
+            true => [known, guessed].into_iter().find(|it| *it != Hit::Absent).unwrap_or(single),
+            false => known.max(guessed),
+        };
+        match hit {
+            Hit::Match | Hit::Absent => {}
+            Hit::InWord if guessed.max(single) != Hit::Match => {
+                if pattern.extent == Extent::DelimitedWord {
+                    SearchGap::InWord.note(gap);
+                }
+            }
+            Hit::InWord | Hit::Unclear => SearchGap::UnclearWord.note(gap),
+        }
+        hit == Hit::Match
+    }
+
+    /// Notes the best occurrences in the texts, each followed by `end`.
+    fn search(&mut self, end: &str, pattern: &Pattern) {
+        // A string that each message repeats, such as the user's name, is no part of a longer text.
+        if pattern.extent.is_for_erasure()
+            && self.joiner.repeated().any(|it| pattern.find_unescaped(it.as_bytes()) == Hit::Match)
+        {
+            self.guessed = Hit::Match;
+        }
+        for (text, is_known) in self.joiner.texts_mut() {
+            let best = if is_known { &mut self.known } else { &mut self.guessed };
+            if *best != Hit::Match {
+                *best = pattern.find_unescaped(format!("{text}{end}").as_bytes()).max(*best);
+            }
+        }
     }
 
     /// Searches the texts, and keeps the end of each, in which a match may still begin.
@@ -87,12 +140,11 @@ impl Messages {
         gap: &mut Option<SearchGap>,
     ) -> bool {
         let overlap = pattern.length().max(Terms::TEXT_MAX) * EXPANSION_MAX;
-        let mut is_found = false;
+        // [ERA-10] The edge of a slice is no end of a word.
+        self.search(&char::from(CUT).to_string(), pattern);
         self.added = 0;
         self.kept = 0;
-        for text in self.joiner.texts_mut() {
-            // [ERA-10] The edge of a slice is no end of a word.
-            is_found |= find(&format!("{text}{}", char::from(CUT)), pattern, gap);
+        for (text, _) in self.joiner.texts_mut() {
             if text.len() > overlap {
                 let start = text.floor_char_boundary(text.len() - overlap);
                 *text = format!("{}{}", char::from(CUT), &text[start..]);
@@ -104,18 +156,10 @@ impl Messages {
             self.joiner = Joiner::default();
             self.kept = 0;
         }
-        is_found
+        self.known.max(self.guessed) == Hit::Match
+            && !pattern.extent.is_for_erasure()
+            && self.accept(pattern)
     }
-}
-
-fn find(text: &str, pattern: &Pattern, gap: &mut Option<SearchGap>) -> bool {
-    let hit = pattern.find_unescaped(text.as_bytes());
-    match hit {
-        Hit::Unclear => SearchGap::UnclearWord.note(gap),
-        Hit::InWord if pattern.extent == Extent::DelimitedWord => SearchGap::InWord.note(gap),
-        _ => {}
-    }
-    hit == Hit::Match
 }
 
 const SLICE: usize = 256 << 10;

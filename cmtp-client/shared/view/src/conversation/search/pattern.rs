@@ -25,8 +25,9 @@ pub(super) struct Pattern {
 }
 
 /// The best occurrence of a text in some bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hit {
+    #[default]
     Absent,
     /// It is within a longer word.
     InWord,
