@@ -21,6 +21,7 @@ pub(crate) mod repair;
 pub(crate) mod repeat;
 pub(crate) mod replaced;
 pub(crate) mod replica;
+mod stream_ends;
 mod timestamps;
 pub(crate) mod warnings;
 

@@ -28,7 +28,11 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let (node, home) = (Node::start(""), Home::new());
+        Self::on(Node::start(""))
+    }
+
+    fn on(node: Node) -> Self {
+        let home = Home::new();
         let token = node.grant(&home.did, &["--read", "0xE:**", "--write", "0xE:**"]);
         Self { node, home, token }
     }

@@ -53,7 +53,7 @@ impl Node {
         &self,
         unfinished: Vec<Vec<u64>>,
     ) -> Result<(), RebuildError> {
-        self.backends.local.shared.channels.await_members(&unfinished);
+        self.await_members(&unfinished)?;
         let ledger = &self.pipeline.ledger;
         let others = unfinished.into_iter().filter(|it| !ledger.reopen_forward(it));
         // Concurrently, so that they share commits.

@@ -16,6 +16,7 @@ use crate::builtin::events::{channels, groups};
 use crate::builtin::floors::Floors;
 use crate::builtin::{contracts, names, state};
 use crate::node::lost_entries::{FailOn, LostEntries};
+use crate::node::stream_ends;
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::unless_pruned;
@@ -31,6 +32,7 @@ use crate::storage::{task_creators, writes};
 pub(crate) fn derive_rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     let mut rows = writes::rows(index, at, piece)?;
     rows.extend(unfinished::rows(index, at, piece)?);
+    rows.extend(stream_ends::rows(index, at, piece)?);
     rows.extend(sessions::rows(at, piece));
     rows.extend(NodeNotes::row(piece));
     rows.extend(Floors::row(piece));

@@ -42,11 +42,13 @@ impl Exchange<'_, '_> {
             if let Ok(reply) = reply {
                 self.response.append_reply(step, reply).await?;
             }
+            let has_events = targets.last().opcode() == Opcode::E;
             let stream = Stream {
                 caller_rights: targets.rights(),
                 segments,
                 trailers: extras.trailers,
-                seals_head: job.handling.seals_head || targets.last().opcode() == Opcode::E,
+                seals_head: job.handling.seals_head || has_events,
+                has_events,
                 is_open_ended,
                 budget: &mut self.share.response,
                 group_budget: job.handling.reads_ahead.then_some(&self.pipeline.budget),

@@ -33,6 +33,7 @@ pub(super) struct Stream<'a, 'p> {
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
     /// send yet.
     pub(super) seals_head: bool,
+    pub(super) has_events: bool,
     pub(super) is_open_ended: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) budget: &'a mut Portion<'p>,
@@ -50,7 +51,15 @@ impl Stream<'_, '_> {
     ) -> Result<(), Fault> {
         let trailers = self.trailers.take();
         let keys = self.caller_rights.keys().clone();
-        let end = self.send_segments(response, traffic, write.as_ref().map(|it| it.ends)).await?;
+        let has_events = self.has_events;
+        let end = match self
+            .send_segments(response, traffic, write.as_ref().map(|it| it.ends))
+            .await?
+        {
+            // [GRP-14] The node may have closed the connection itself, unnoticed by a group's member.
+            StreamEnd::Cut(GONE) if has_events && traffic.is_leaving() => StreamEnd::Cut(STOPPING),
+            end => end,
+        };
         end.stated(&keys, response).await.finish(trailers, write, response).await
     }
 
@@ -98,6 +107,10 @@ impl Stream<'_, '_> {
                 return Ok(end);
             }
             let body = source.gather(sealed + GATHER_INTERVAL).await;
+            // [GRP-14] The stop may just have freed these events, while their member still runs them.
+            if self.has_events && traffic.is_closed() {
+                return Ok(StreamEnd::Cut(STOPPING));
+            }
             was_full = body.len() == SEGMENT;
             // The first segment has a commit of its own, because the later entries name its index.
             let memory = group_budget.filter(|_| was_full && !is_first);
@@ -177,7 +190,7 @@ pub(super) fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) ->
 
 /// [STA-3] The message does not reveal why the token is invalid.
 pub(super) const NO_TOKEN: &str = "you have no valid token on this connection any more";
-pub(super) const STOPPING: &str = "the node is stopping";
+pub(crate) const STOPPING: &str = "the node is stopping";
 pub(super) const DENIED: &str = "this node's policies no longer permit the stream";
 pub(super) const TOO_LONG: &str = "the stream has reached its limit of segments";
 pub(super) const OVER_QUOTA: &str = "your network has reached its journal quota on this node";

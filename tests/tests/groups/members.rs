@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitStatus, Stdio};
 
-use cmtp_tests::{OutputExt, Running, signal, until};
+use cmtp_tests::{Node, OutputExt, Running, signal, until};
 
 use super::Scene;
 
@@ -119,25 +119,76 @@ async fn a_job_is_killed_before_a_silent_node_gives_its_event_away() {
     says(&scene, "the node was silent").await;
 }
 
+/// Stops a node, and starts it again.
+type Restart = fn(&mut Node);
+
+fn crash(node: &mut Node) {
+    node.kill();
+    node.restart();
+}
+
+/// The second signal ends the node's wait for a member that does not respond.
+fn hurried_restart(node: &mut Node) {
+    node.signal("TERM");
+    node.await_log("stopping: accepting no more requests");
+    node.signal("TERM");
+    node.wait();
+    node.restart();
+}
+
+fn clean_restart(node: &mut Node) {
+    node.signal("TERM");
+    node.wait();
+    node.restart();
+}
+
 #[tokio::test]
-async fn after_a_crash_a_group_waits_for_the_member_that_has_not_noticed() {
+async fn after_any_stop_a_group_waits_for_the_member_that_has_not_noticed() {
+    // [GRP-14]
+    let cases: [&[Restart]; 3] = [&[hurried_restart], &[crash, crash], &[crash, clean_restart]];
+    for (case, restarts) in cases.into_iter().enumerate() {
+        let mut scene = Scene::on(Node::start_wrapped("", &["env", "RUST_LOG=info"]));
+        scene.says("pub", &["tea"]);
+        let old = Member::start(&scene, &["--run", LONG]);
+        let first = child(&scene).await;
+        // The member notices nothing, and its job continues.
+        signal(old.0.id(), "STOP");
+        restarts.iter().for_each(|restart| restart(&mut scene.node));
+        let _new = Member::start(&scene, &["--run", LONG]);
+        let listed = || scene.says("group list", &[]);
+        until("the new member joins", async || listed().starts_with("billing")).await;
+        assert_eq!(scene.says("sub", &["--group", "stock", "--count", "1"]), "tea");
+        let paused = "billing: 1 events left, 0 of them with members, 0 dead letters; paused";
+        assert!(is_running(first) && listed().starts_with(paused), "{case}: {}", listed());
+        signal(old.0.id(), "CONT");
+        dies(first).await;
+        child(&scene).await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_does_not_wait_for_a_member_that_runs_no_job() {
     // [GRP-14]
     let mut scene = Scene::new();
     scene.says("pub", &["tea"]);
-    let old = Member::start(&scene, &["--run", LONG]);
-    let first = child(&scene).await;
-    // The member notices nothing, and its job continues.
-    signal(old.0.id(), "STOP");
-    scene.node.kill();
-    scene.node.restart();
-    let _new = Member::start(&scene, &["--run", LONG]);
-    let listed = || scene.says("group list", &[]);
-    until("the new member joins", async || listed().starts_with("billing")).await;
-    assert_eq!(scene.says("sub", &["--group", "stock", "--count", "1"]), "tea");
-    assert!(is_running(first) && !listed().contains("1 of them with members"), "{}", listed());
-    signal(old.0.id(), "CONT");
-    dies(first).await;
+    scene.says("group seek", &["billing", "1"]);
+    // This member learns of the stop, and never returns.
+    let member = Member::start(&scene, &["--run", LONG]);
     child(&scene).await;
+    scene.node.signal("TERM");
+    scene.node.wait();
+    drop(member);
+    scene.node.restart();
+    let listed =
+        |left| format!("billing: {left} events left, 0 of them with members, 0 dead letters");
+    assert_eq!(scene.says("group list", &[]), listed(1));
+
+    // This one misses a crash, but has finished its job.
+    let member = Member::start(&scene, &[]);
+    until("the event is done", async || scene.groups()["billing"] == (0, 0)).await;
+    signal(member.0.id(), "STOP");
+    crash(&mut scene.node);
+    assert_eq!(scene.says("group list", &[]), listed(0));
 }
 
 #[tokio::test]

@@ -59,12 +59,16 @@ impl Channels {
         Self { groups: Groups::new(store.clone()), store, feeds }
     }
 
-    /// Pauses the groups of the members whose streams are among the `unfinished` messages of a start.
-    pub(crate) fn await_members(&self, unfinished: &[Vec<u64>]) {
-        let journal = self.store.journal();
-        for first in unfinished.iter().filter_map(|it| journal.piece(*it.first()?).ok()) {
-            self.groups.await_member(&first);
+    /// [GRP-14] Records how the stream that began at entry `begin` ended before this start, if it was a member's.
+    pub(crate) fn recall_member(&self, begin: u64, is_interrupted: bool) {
+        if let Ok(first) = self.store.journal().piece(begin) {
+            self.groups.recall_member(&first, is_interrupted);
         }
+    }
+
+    /// Returns whether any group is paused.
+    pub(crate) fn awaits_members(&self) -> bool {
+        self.groups.awaits_members()
     }
 
     fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {

@@ -33,10 +33,10 @@ pub(crate) use crate::builtin::events::groups::replay::{
 };
 use crate::builtin::events::lines::Event;
 use crate::builtin::events::start_point::FROM;
-use crate::builtin::events::store::EventStore;
+use crate::builtin::events::store::{EventStore, gaps};
 use crate::refusal::Refusal;
 use crate::service::fields::{GROUP, VERB, number, text};
-use crate::service::order::{key, unreadable, written_target};
+use crate::service::order::{View, key, unreadable, written_target};
 use crate::service::{Call, Reply};
 use crate::share::pool::{Account, Portion};
 
@@ -52,15 +52,34 @@ impl Groups {
         Self { store, registry: Registry::default() }
     }
 
-    /// [GRP-14] Pauses a group if `first` began the stream of one of its members.
-    pub(super) fn await_member(&self, first: &Record) -> Option<()> {
+    /// [GRP-14] Pauses a group if `first` began a member's stream, and a stop of the node interrupted it.
+    pub(super) fn recall_member(&self, first: &Record, is_interrupted: bool) -> Option<()> {
         let entry = Some(&first.entry).filter(|entry| entry.opcode == Opcode::E)?;
         let links = read_links(first.hidden.content(&entry.seal)?, 0).ok()?;
         let origin = links.first()?.layer().filter(|it| text(it, VERB) == Ok(None))?;
         let channel = key(&written_target(origin)?);
         let group = GroupId::new(self.store.rows(), &channel, text(origin, GROUP).ok()??);
-        self.registry.add_absent(&group, text(origin, MEMBER).ok()?);
+        let id = text(origin, MEMBER).ok()?;
+        if !is_interrupted {
+            self.registry.remove_absent(&group, id?);
+        } else if self.has_unfinished(&group).unwrap_or(true) {
+            self.registry.add_absent(&group, id);
+        }
         Some(())
+    }
+
+    /// Returns whether any group is paused.
+    pub(super) fn awaits_members(&self) -> bool {
+        self.registry.has_pause()
+    }
+
+    /// Returns whether a group has an event that a member could hold.
+    fn has_unfinished(&self, group: &GroupId) -> Result<bool, Refusal> {
+        let index = self.store.rows().index();
+        let first = self.store.expired(&View::durable(index), &group.channel)? + 1;
+        let last = self.store.last(&View::durable(index), &group.channel)?;
+        let gaps = gaps(self.store.rows(), &group.channel)?;
+        Ok(!group.unfinished(index, first..=last, &gaps, 1)?.is_empty())
     }
 
     /// Serves a read that names a group.

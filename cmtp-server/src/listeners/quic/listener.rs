@@ -210,7 +210,11 @@ impl Listener {
     pub async fn drain(&self, timeout: Duration) -> usize {
         let traffic = &self.node.pipeline().traffic;
         traffic.delay_stop(self.node.stop_delay()).await;
-        traffic.drain(timeout).await
+        let left = traffic.drain(timeout).await;
+        if left == 0 {
+            self.node.forget_stream_ends();
+        }
+        left
     }
 
     /// Closes all connections, and waits until the peers have been notified.

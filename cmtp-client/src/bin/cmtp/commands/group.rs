@@ -321,6 +321,9 @@ fn summary(group: &Value) -> String {
     if let Some(expired @ 1..) = group["expired"].as_u64() {
         text += &format!(", {expired} expired");
     }
+    if let Some(seconds) = group["paused"].as_u64() {
+        text += &format!("; paused until its members rejoin, for at most {seconds} seconds");
+    }
     if let Some(event) = group["blocked_by"].as_u64() {
         text +=
             &format!("; the backlog from event {event} on is too long, and holds up other keys");

@@ -46,6 +46,9 @@ impl Groups {
                     "expired": counts.expired,
                     "members": self.registry.members(group),
                 });
+                if let Some(pause) = self.registry.pause(group) {
+                    json["paused"] = json!(pause.as_secs() + 1);
+                }
                 self.registry.claims(group, |claims| {
                     json["out"] = json!(claims.in_flight());
                     if let Some(event) = claims.blocked_by {

@@ -26,9 +26,9 @@ struct RegistryState {
     /// [GRP-8] Groups whose last member has left, perhaps because an event killed it.
     idle: Cache<Digest, Claims, ByLostEvents>,
     budget: Budget,
-    /// The IDs of each group's members that a crash has cut off, and that have not joined again.
+    /// The IDs of each group's members that a stop of the node has cut off, and that have not joined again.
     absent: BTreeMap<Digest, Vec<Option<String>>>,
-    /// The time by which those members have noticed the crash.
+    /// The time by which those members have noticed the stop.
     noticed_by: Instant,
 }
 
@@ -88,6 +88,12 @@ impl Registry {
         let registry = self.0.lock();
         registry.absent.get(&group.hash).filter(|absent| !absent.is_empty())?;
         registry.noticed_by.checked_duration_since(Instant::now())
+    }
+
+    /// Returns whether any group still waits for absent members.
+    pub(super) fn has_pause(&self) -> bool {
+        let registry = self.0.lock();
+        Instant::now() < registry.noticed_by && registry.absent.values().any(|it| !it.is_empty())
     }
 
     /// Calls `access` with a group's claims, which are empty if the node has none.
