@@ -18,7 +18,6 @@ use crate::builtin::events::position::{EventHistory, ResumePosition};
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{FROM, StartPoint};
 use crate::builtin::events::store::{self, EventStore, PAGE, Signal};
-use crate::builtin::floors::Floors;
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::fields::{GROUP, VERB, check_plain, check_unique, text};
@@ -192,7 +191,7 @@ impl ChannelTail {
 impl Command for Publish {
     fn decide(&self, view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
         // [EVT-1] [LOG-33] Each event gets the next sequence number.
-        let floor = Floors::read(self.store.rows().index())?.newest();
+        let floor = self.store.rows().floors()?.newest();
         let sequence = self.store.last(view, &self.channel)?.max(floor) + 1;
         let fields = vec![Field::number(FieldIndex::SEQUENCE, sequence)];
         let reply = Reply { fields, ..Reply::empty(Status::CREATED) };

@@ -10,7 +10,6 @@ use crate::builtin::events::gaps::Gaps;
 use crate::builtin::events::lines::{Event, Lines};
 use crate::builtin::events::publication::published;
 use crate::builtin::events::start_point::{self, StartPoint};
-use crate::builtin::floors::Floors;
 use crate::builtin::state::Rows;
 use crate::refusal::Refusal;
 use crate::service::order::{View, prefix_end, unreadable};
@@ -211,7 +210,7 @@ pub(super) fn last_expired(rows: &Rows, view: &View<'_>, channel: &str) -> Resul
 pub(super) fn gaps(rows: &Rows, channel: &str) -> Result<Gaps, Refusal> {
     let mut gaps = Gaps::default();
     let mut last = u64::MAX;
-    for floor in Floors::read(rows.index())?.iter().map(|floor| floor.number) {
+    for floor in rows.floors()?.iter().map(|floor| floor.number) {
         // Restores with no event between them make one gap.
         if floor >= last {
             continue;

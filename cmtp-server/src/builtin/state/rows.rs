@@ -1,11 +1,12 @@
 //! Index layout of State: one row per version of a key, newest first.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::hmac;
 use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Layer};
 
+use crate::builtin::floors::Floors;
 use crate::builtin::state::version::{TTL, VersionInfo};
 use crate::builtin::state::written::{Written, written};
 use crate::clock::Micros;
@@ -22,6 +23,7 @@ pub(crate) struct Rows {
     /// Key for the hashes that identify erased writes.
     secret: Arc<hmac::Key>,
     setbacks: Arc<Setbacks>,
+    floors: Arc<OnceLock<Floors>>,
 }
 
 /// The current state of a key.
@@ -49,7 +51,7 @@ impl Rows {
     /// Wraps `index`. Erased writes are identified by hashes keyed with `secret`.
     pub(crate) fn new(index: Arc<Index>, secret: &[u8; 32]) -> Self {
         let secret = Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret));
-        Self { index, secret, setbacks: Arc::default() }
+        Self { index, secret, setbacks: Arc::default(), floors: Arc::default() }
     }
 
     /// Wraps `index`, with a secret derived from the node's keys.
@@ -63,6 +65,16 @@ impl Rows {
 
     pub(crate) const fn setbacks(&self) -> &Arc<Setbacks> {
         &self.setbacks
+    }
+
+    /// [LOG-33] Returns the floors of restores, which are read once. A restore adds its floor before the node
+    /// serves, so do not call this during a replay.
+    pub(crate) fn floors(&self) -> Result<&Floors, Refusal> {
+        if let Some(floors) = self.floors.get() {
+            return Ok(floors);
+        }
+        let floors = Floors::read(&self.index)?;
+        Ok(self.floors.get_or_init(|| floors))
     }
 
     /// [STT-4] Whether a version is a value whose `ttl` has not run out. Both reads and writes use

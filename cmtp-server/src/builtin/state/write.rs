@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cmtp_codec::{Field, Name};
 use cmtp_spec::{FieldIndex, Status};
 
-use crate::builtin::floors::Floors;
 use crate::builtin::state::State;
 use crate::builtin::state::preconditions::Preconditions;
 use crate::builtin::state::rows::{KeyState, Rows, ttl};
@@ -77,7 +76,7 @@ impl Write {
             return Err(Refusal::new(Status::VERSION_CONFLICT, detail));
         }
         // [LOG-33]
-        let next = version.max(Floors::read(rows.index())?.newest()) + 1;
+        let next = version.max(rows.floors()?.newest()) + 1;
         let written = Written::new(self.key.clone(), next, self.value.clone(), self.ttl, now);
         Ok((written, (!is_new).then_some(version)))
     }

@@ -17,7 +17,6 @@ use crate::builtin::events::{groups, store};
 use crate::builtin::evidence::retention::RetentionError;
 use crate::builtin::evidence::retention::kept::is_permanent;
 use crate::builtin::evidence::retention::space::{Space, ciphertext_size};
-use crate::builtin::floors::Floors;
 use crate::builtin::state::{KeyState, Rows, State, Written, written};
 use crate::clock::micros;
 use crate::config::RetentionSettings;
@@ -289,7 +288,7 @@ impl Sweep {
         };
         let rows = self.state.rows();
         // [LOG-33] A restore skips numbers, so the versions after an earlier one must be counted.
-        Ok(version > Floors::read(rows.index())?.newest() || rows.has_newer(key, version, max)?)
+        Ok(version > rows.floors()?.newest() || rows.has_newer(key, version, max)?)
     }
 
     /// [RET-3] Expires a group write once none of its rows is current. Other messages have no rows
