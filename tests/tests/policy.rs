@@ -435,7 +435,7 @@ fn audit_finds_groups_and_requests_after_their_removal() {
 }
 
 /// Audits the journal of a node that records `sets` in turn, and then runs `act`. Returns the kinds
-/// of the findings.
+/// of the findings, or else `unchecked` if the audit has that gap.
 fn findings_after(sets: &[&str], act: impl FnOnce(&mut Maker, &[Digest])) -> Vec<String> {
     let folder = tempfile::tempdir().expect("a folder");
     let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 1, is_archive: false };
@@ -451,7 +451,9 @@ fn findings_after(sets: &[&str], act: impl FnOnce(&mut Maker, &[Digest])) -> Vec
     act(&mut maker, &digests);
     let (_, view) = audit(folder.path(), &maker.finish().node.to_string(), "journal");
     let findings = view["findings"].as_array().expect("a list").iter();
-    findings.map(|it| it["kind"].as_str().expect("a kind").to_owned()).collect()
+    let kinds = findings.map(|it| it["kind"].as_str().expect("a kind").to_owned());
+    let is_unchecked = view["counts"]["findings"] == 0 && view["gaps"]["unchecked"].is_object();
+    kinds.chain(is_unchecked.then(|| "unchecked".to_owned())).collect()
 }
 
 const PERMIT_ALL: &str = "@id(\"all\") permit (principal, action, resource);";
@@ -491,8 +493,8 @@ fn audit_finds_a_forbidden_reading_of_a_path() {
         ("/admin%2Fusers", true, denied),
         ("/ADMIN", true, denied),
         ("/ADMIN", false, denied),
-        // [HTP-55] An older node has passed this.
-        ("/keys", true, &[]),
+        // [HTP-55] An older node may have passed this, so it is a gap and no finding.
+        ("/keys", true, &["unchecked"]),
     ] {
         let found = findings_after(&[&set], |maker, sets| {
             maker.note(cmtp_spec::EntryType::CONFIG, b"[[route]]\napi = \"shop\"\n");

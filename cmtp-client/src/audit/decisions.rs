@@ -126,7 +126,7 @@ impl Decisions {
         };
         match evaluation {
             Evaluation::NotApplicable => {}
-            Evaluation::Incomplete => auditor.skip_decision(index),
+            Evaluation::Incomplete | Evaluation::OlderRule => auditor.skip_decision(index),
             Evaluation::Unknown(what) => {
                 auditor.find(Finding { index: Some(index), layer: Some(admit), what });
                 auditor.skip_decision(index);
@@ -182,13 +182,18 @@ impl Decisions {
             };
             let evaluation =
                 match self.compare(links, &target, &recorded, None, decider.policies(), decide) {
-                    Evaluation::Decision(None) => {
+                    passed @ (Evaluation::Decision(None) | Evaluation::OlderRule) => {
                         let is_door = decider.policies().admits_door(&decide(&target), &target);
                         let readings = self.indirect.readings(links, false);
                         match self.peers.check_forward(links, &subject) {
                             Some(_) if is_subject_lost => Evaluation::Incomplete,
                             Some(found) => Evaluation::Decision(Some(found)),
-                            None => evaluate_user(links, &target, &readings, is_door, &decider),
+                            None => {
+                                match evaluate_user(links, &target, &readings, is_door, &decider) {
+                                    Evaluation::Decision(None) => passed,
+                                    other => other,
+                                }
+                            }
                         }
                     }
                     Evaluation::Decision(Some(_)) if is_subject_lost => Evaluation::Incomplete,
@@ -310,6 +315,7 @@ impl Decisions {
             .next_back()
             .filter(|_| !ForwardedTarget::is_opcode(target.opcode()))
             .and_then(|it| Fqmn::parse_target(it).ok());
+        let last = last.as_ref().unwrap_or(target);
         let readings = self.indirect.readings(links, scope.is_some());
         // [POL-13] [DOR-40] An opaque path may mean any target.
         if readings.opacity().is_some()
@@ -326,7 +332,7 @@ impl Decisions {
         let reading = readings.required.iter().find_map(|it| Some((it.clone(), outside(it)?)));
         if let Some((target, judged)) = reading.or_else(|| {
             readings
-                .denied_by_every_release(last.as_ref().unwrap_or(target), permits, &decide)
+                .denied_by_every_release(last, permits, &decide)
                 .map(|(it, decision)| (it, decision.to_string()))
         }) {
             let what = What::DeniedTarget { target: target.to_string(), judged };
@@ -341,11 +347,15 @@ impl Decisions {
         let may_be_routed = !is_assembly(target);
         // [POL-13] Batch keys, contract methods and a contract's reads MUST be evaluated with the
         // same set.
-        Evaluation::Decision(indirect.iter().find_map(|target| {
+        let found = indirect.iter().find_map(|target| {
             let outside = outside(target).filter(|_| !(may_be_routed && is_assembly(target)));
             let judged = outside.or_else(|| denied(target))?;
             Some((admit, What::DeniedTarget { target: target.to_string(), judged }))
-        }))
+        });
+        if found.is_none() && readings.denied_as_spelled(last, permits, &decide).is_some() {
+            return Evaluation::OlderRule;
+        }
+        Evaluation::Decision(found)
     }
 }
 
@@ -412,7 +422,11 @@ fn evaluate_user(
     let decision = decider.decide_user(&user, target);
     // The node may reject a permitted user for another reason.
     if ids == Some(&decision.named().join(" ")) && (decision.is_allowed || layer.refuses()) {
-        return Evaluation::Decision(None);
+        let decide = |it: &Fqmn| decider.decide_user(&user, it);
+        return match readings.denied_as_spelled(target, decider.policies(), decide) {
+            Some(_) => Evaluation::OlderRule,
+            None => Evaluation::Decision(None),
+        };
     }
     let outcome = if layer.refuses() { "rejected" } else { "allowed" };
     let recorded = format!("user {outcome}: {}", ids.unwrap_or_default());
@@ -425,6 +439,8 @@ enum Evaluation {
     NotApplicable,
     /// The message lacks something that the decision depends on.
     Incomplete,
+    /// [POL-13] The request breaks only `[HTP-55]`, which older nodes lack.
+    OlderRule,
     /// The policy set is unavailable.
     Unknown(What),
     /// The request was evaluated. Has the layer number and the finding, if there is one.

@@ -182,7 +182,7 @@ impl Readings {
     }
 
     /// [HTP-55] Returns the request as a policy spells it, if that spelling is ruled out.
-    fn denied_as_spelled(
+    pub fn denied_as_spelled(
         &self,
         target: &Fqmn,
         policies: &Policies,
