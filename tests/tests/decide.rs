@@ -117,8 +117,9 @@ fn the_auditor_reproduces_the_decisions_of_an_honest_node() {
     }
     let line = format!("{} --decide --pin {}", node.data().display(), node.did);
     let (code, said) = audit(&home, &line);
+    // [AUD-28] No policy decision was repeated.
     assert!(
-        code == Some(0) && said.contains("decisions 14\n  decisions-not-checked 0\n"),
+        code == Some(0) && said.contains("decisions 14\n  decisions-not-checked not checked\n"),
         "{said}"
     );
     // The erased write, and the next write to each of `a` and `b`.
@@ -126,10 +127,7 @@ fn the_auditor_reproduces_the_decisions_of_an_honest_node() {
         node.cmtpd(&["erase", "--forget", "--of", "0xS:0x001:first", "--yes"]).status.success()
     );
     let (code, said) = audit(&home, &line);
-    assert!(
-        code == Some(0) && said.contains("decisions 11\n  decisions-not-checked 3\n"),
-        "{said}"
-    );
+    assert!(code == Some(0) && said.contains("not checked: 3 of 14 results of writes"), "{said}");
     // [AUD-16]
     for line in ["not checked: the write at entry", "not checked: 2 writes", "writes-not-checked 3"]
     {

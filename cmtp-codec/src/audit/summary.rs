@@ -218,6 +218,10 @@ impl Summary {
         self.all_counts().map(|(name, count)| {
             let any_of: &[Check] = match name {
                 "forgotten" if self.has_uncounted_erasures => return (name, None),
+                // Each call has a policy decision, which the check of writes does not repeat.
+                "decisions-not-checked" if !self.checks.contains(&Check::Policies) => {
+                    return (name, None);
+                }
                 "entries"
                 | "logged"
                 | "redacted"

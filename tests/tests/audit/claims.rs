@@ -48,6 +48,8 @@ impl Outputs {
         // [AUD-28] These two counts are always numbers in JSON.
         if json["checks"]["policies"] == false && json["checks"]["writes"] == false {
             assert_eq!(json["counts"]["decisions"].take(), 0);
+        }
+        if json["checks"]["policies"] == false {
             assert_eq!(json["counts"]["decisions-not-checked"].take(), json["period"]["calls"]);
         }
         for (name, count) in json["counts"].as_object().unwrap() {
@@ -115,7 +117,7 @@ fn every_count_is_true_or_marked_as_not_checked() {
     let table: [(&[&str], &[&str]); 8] = [
         (&[data], &[decisions, contracts, writes]),
         (&[data, "--policies", "journal"], &[contracts, writes]),
-        (&[data, "--decide"], &[contracts]),
+        (&[data, "--decide"], &["decisions-not-checked", contracts]),
         (&[data, "--execute"], &[decisions]),
         (&[data, "--log-only"], &only_log),
         (&[arg(&archive), "--keys", arg(&keys)], &[decisions, contracts, writes]),

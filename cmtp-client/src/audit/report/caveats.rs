@@ -350,8 +350,13 @@ fn messages(summary: &Summary) -> Vec<String> {
         ));
     }
     if summary.decisions_not_checked > 0 {
+        let noun = if summary.checks.contains(&Check::Policies) {
+            "decisions"
+        } else {
+            "results of writes"
+        };
         lines.push(format!(
-            "not checked: {} of {} decisions",
+            "not checked: {} of {} {noun}",
             summary.decisions_not_checked,
             summary.decisions + summary.decisions_not_checked
         ));

@@ -58,7 +58,9 @@ impl AuditReport {
             // Scripts compare these two with numbers, and would take `null` for 0.
             let unchecked = match name {
                 "decisions" => Some(0),
-                "decisions-not-checked" => Some(summary.period.calls),
+                "decisions-not-checked" => {
+                    Some(summary.period.calls.max(summary.decisions_not_checked))
+                }
                 _ => None,
             };
             (name.to_owned(), json!(count.or(unchecked)))
