@@ -298,6 +298,9 @@ impl Audit {
         let end = checkpoint.as_ref().map(|it| checkpoints::sort_key(it.untrusted()));
         context.is_end_accepted = end.is_some() && end == accepted;
         let number = end.map(|(number, _)| number);
+        // A shorter copy cannot be compared with the accepted checkpoint.
+        let compared = accepted.filter(|it| Some(it.0) == number && Some(*it) <= end);
+        context.accepted = compared.map_or(0, |(_, size)| size);
         context.seen = stored.into_iter().filter(|it| Some(it.number) == number).collect();
         let is_log_trusted = checkpoint.as_ref().is_some_and(|it| options.trusts_log(it));
         let agreed = Vec::from_iter(decisions.iter().flat_map(Decisions::agreed));

@@ -3,7 +3,7 @@
 //! The auditor reads the node's data once, in order, and reports each violation with the first
 //! affected index. It needs no cooperation from the node and performs no I/O.
 //!
-//! The log is not held in memory. The auditor stores only the tree's right edge, the open messages,
+//! The log is not held in memory. The auditor stores only the tree's latest leaves, the open messages,
 //! one small record per erased message and per minute, and a few bits per entry if calls have gaps.
 //!
 //! Start with [`Auditor`].
@@ -24,6 +24,7 @@ mod pruned;
 mod receipts;
 mod report;
 mod summary;
+mod theft;
 mod tree;
 mod unchecked;
 mod withholding;
@@ -45,6 +46,8 @@ pub use crate::audit::pruned::Pruned;
 use crate::audit::receipts::{CallerReceipts, End};
 pub use crate::audit::report::{SignedReport, read_report, sign_report};
 pub use crate::audit::summary::{Check, DestroyedCall, Grades, Restore, Summary};
+use crate::audit::theft::Signers;
+pub use crate::audit::theft::Unattested;
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
 pub use crate::audit::unchecked::{
@@ -91,6 +94,7 @@ pub struct Auditor {
     /// The number of the newest log whose losses the user has accepted.
     accepted_log: u32,
     sealer: PublicKey,
+    signers: Signers,
     next: u64,
     last_time: u64,
     base: Arc<Base>,
@@ -130,6 +134,7 @@ impl Auditor {
             log_number: 0,
             accepted_log: 0,
             sealer: node,
+            signers: Signers::default(),
             next: 0,
             last_time: 0,
             base: Arc::default(),
@@ -191,6 +196,7 @@ impl Auditor {
                 mark.not_after,
             );
         }
+        self.learn_thefts(keys);
     }
 
     /// Returns the key that signed the last commit, if commits are checked.
@@ -403,6 +409,7 @@ impl Auditor {
         }
         self.findings.extend(self.receipts.finish(end, &mut self.summary));
         self.count_gaps(now);
+        self.summary.unattested = self.unattested(self.summary.period.start);
         let is_destroyed =
             |index, seal: &Digest| self.base.is_pruned(index) || self.erased.has(index, seal);
         self.summary.destroyed_calls = self.receipts.destroyed(is_destroyed);

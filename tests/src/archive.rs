@@ -12,7 +12,7 @@ use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::session::Random;
 use cmtp_codec::team::{Change, TeamEntry};
 use cmtp_codec::{
-    Chain, Digest, Entry, Field, KeyList, Layer, Link, ListedKey, PublicKey, Receipt,
+    Chain, Digest, Entry, Field, KeyList, Layer, Link, ListedKey, Mark, PublicKey, Receipt,
     RedactedLayer, Salt, Signature, SigningKey,
 };
 use cmtp_spec::{
@@ -52,6 +52,8 @@ pub struct Maker {
     folder: PathBuf,
     plan: Plan,
     node: SigningKey,
+    /// The layer key, which is the root key until [`Maker::seal_with`].
+    sealer: SigningKey,
     log_seed: [u8; 32],
     log_number: u32,
     list: KeyList,
@@ -121,6 +123,7 @@ impl Maker {
     /// If a file can't be written.
     pub fn with_seeds(folder: &Path, plan: Plan, [node, log_seed]: [[u8; 32]; 2]) -> Self {
         let key = |seed| SigningKey::from_seed(&seed).expect("any 32 bytes are a seed");
+        let sealer = key(node);
         let (node, log) = (key(node), key(log_seed));
         let origin = log_origin(&node.public(), 0);
         let listed =
@@ -139,6 +142,7 @@ impl Maker {
             folder: folder.to_owned(),
             plan,
             node,
+            sealer,
             log_seed,
             log_number: 0,
             list,
@@ -175,6 +179,18 @@ impl Maker {
     /// The node's key list.
     pub const fn key_list(&self) -> &KeyList {
         &self.list
+    }
+
+    /// Signs all further commits with `key`.
+    pub fn seal_with(&mut self, key: SigningKey) {
+        self.commit();
+        self.sealer = key;
+    }
+
+    /// Commits the pending entries, and returns the tree of all entries.
+    pub fn mark(&mut self) -> Mark {
+        self.commit();
+        Mark { size: self.next, root: self.levels.root() }
     }
 
     /// Adds the next message in a mix of reads, rejections, writes with their intents, and streams.
@@ -315,7 +331,7 @@ impl Maker {
 
     /// Returns a layer of the node for [`Maker::outcome`].
     pub fn layer(&self, step: Step) -> Layer {
-        Layer::new(step, self.node.public(), self.time, Salt([5; 16]))
+        Layer::new(step, self.sealer.public(), self.time, Salt([5; 16]))
     }
 
     /// Commits a successful write, after an entry `changes` with this content if there is one.
@@ -358,7 +374,7 @@ impl Maker {
                 redacted(&chain, &Link::Layer(layer.clone())).encode(&mut cores);
             }
         }
-        let key = self.node.public();
+        let key = self.sealer.public();
         let entry = Entry {
             status: layers.iter().map(|it| it.status).rfind(|it| it.0 != 0).unwrap_or(Status::NONE),
             layers: chain.length(),
@@ -483,7 +499,7 @@ impl Maker {
             piece.entry.time = self.time;
             piece.entry.flags.0 |= if is_async { EntryFlags::ASYNC.0 } else { 0 };
         }
-        commit.sign(&self.origin, &self.node);
+        commit.sign(&self.origin, &self.sealer);
         let begins = self
             .files
             .last_key_value()
@@ -588,7 +604,7 @@ impl Begun {
     }
 
     fn layer_with(&mut self, maker: &Maker, step: Step, status: Status, fields: Vec<Field>) {
-        let layer = Layer::new(step, maker.node.public(), maker.time, Salt(self.id));
+        let layer = Layer::new(step, maker.sealer.public(), maker.time, Salt(self.id));
         self.append(fields.into_iter().fold(layer.with_status(status), Layer::with_public));
     }
 
@@ -602,7 +618,7 @@ impl Begun {
 
     fn flagged(&mut self, maker: &Maker, step: Step, status: Status, flag: LayerFlags) {
         let is_service = step == Step::SERVE && maker.serial.is_multiple_of(3);
-        let actor = if is_service { &maker.service } else { &maker.node };
+        let actor = if is_service { &maker.service } else { &maker.sealer };
         let mut layer = Layer::new(step, actor.public(), maker.time, Salt(self.id))
             .with_status(status)
             .with_flag(flag);
@@ -628,7 +644,7 @@ impl Begun {
     }
 
     fn piece(&mut self, maker: &mut Maker, entry_type: EntryType) {
-        let node = maker.node.public();
+        let node = maker.sealer.public();
         let seal = match entry_type {
             EntryType::INTENT => self.chain.head(),
             EntryType::SEGMENT => self.chain.interim_seal(&node),

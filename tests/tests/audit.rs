@@ -4,6 +4,7 @@ mod arguments;
 mod claims;
 mod gaps;
 mod search;
+mod theft;
 
 use std::fs;
 use std::path::{Path, PathBuf};

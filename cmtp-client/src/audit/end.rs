@@ -25,12 +25,14 @@ impl Audit {
         let is_witnessed = self.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
         // [AUD-36] The thief of a layer key has the log key too.
         let mut lists = self.thefts.iter().map(|it| &**it).chain(&keys);
-        let may_be_forged = match self.auditor.sealer() {
+        self.context.is_end_stolen = match self.auditor.sealer() {
             Some(key) => lists.any(|it| it.is_marked(&key)),
             None => !is_witnessed && !self.is_log_trusted && lists.any(declares_theft),
         };
         let (summary, findings) = self.auditor.finish(now);
         self.listed.add_findings(&findings);
+        let may_be_forged = self.context.is_end_stolen
+            || summary.unattested.iter().any(|it| self.context.may_be_spliced(it));
         Ok(AuditReport {
             node: self.node,
             checkpoint: self.checkpoint,

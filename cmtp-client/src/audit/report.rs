@@ -4,7 +4,7 @@ mod caveats;
 mod forms;
 mod skipped;
 
-use cmtp_codec::audit::{Finding, GapKind, Restore, Summary, Unchecked};
+use cmtp_codec::audit::{Finding, GapKind, Restore, Summary, Unattested, Unchecked};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
 use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
@@ -41,7 +41,7 @@ pub struct AuditReport {
     pub is_trusted: bool,
     /// Whether the checkpoint needed a quorum of witnesses.
     pub is_witnessed: bool,
-    /// Whether stolen keys could have signed all of it. If so, do not [`keep`](super::keep) the checkpoint.
+    /// Whether a thief of the keys could have written it. If so, do not [`keep`](super::keep) the checkpoint.
     pub may_be_forged: bool,
     pub(super) skipped: Skipped,
     pub(super) context: Context,
@@ -65,6 +65,17 @@ pub(super) struct Context {
     pub(super) is_end_accepted: bool,
     /// The stored checkpoints of the audited log.
     pub(super) seen: Vec<Seen>,
+    /// The size of the audited log when the user last accepted an audit of it, or 0.
+    pub(super) accepted: u64,
+    /// Whether stolen keys could have signed all of it.
+    pub(super) is_end_stolen: bool,
+}
+
+impl Context {
+    /// [AUD-37] Returns whether these entries keep the verdict from being `sound`.
+    pub(super) const fn may_be_spliced(&self, unattested: &Unattested) -> bool {
+        !unattested.is_in_rotation && unattested.entries.end > self.accepted
+    }
 }
 
 /// The findings and skipped writes that a report lists.
@@ -128,17 +139,17 @@ impl AuditReport {
         (self.summary.entries > 0).then_some(self.summary.period.end)
     }
 
-    /// [AUD-23] Returns the checkpoint to pass to [`keep_loss`](super::keep_loss), if the user can accept a restore
-    /// or a lost node.
+    /// [AUD-23] Returns the checkpoint to pass to [`keep_loss`](super::keep_loss), if the user can accept a restore,
+    /// a lost node or entries by a stolen key.
     pub fn acceptable_loss(&self) -> Option<&SignedCheckpoint> {
-        let checkpoint = self.checkpoint.as_ref().filter(|_| !self.may_be_forged)?;
+        let checkpoint = self.checkpoint.as_ref().filter(|_| !self.context.is_end_stolen)?;
         let number = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
         // A checkpoint with a higher number would accept future losses too.
         let last = self.summary.restores.last();
         let is_current = number == Some(last.map_or(0, |it| it.log));
         let is_restored = last.is_some_and(|it| !it.is_accepted);
         let is_lost = self.is_lost() && !self.context.is_end_accepted;
-        (is_current && (is_restored || is_lost)).then_some(checkpoint)
+        (is_current && (is_restored || is_lost || self.may_be_forged)).then_some(checkpoint)
     }
 
     /// Returns whether the node has ended in the period, and its last entries may be missing.
@@ -166,6 +177,12 @@ impl AuditReport {
         if restores > 0 {
             let text = count(restores, "restore", "restores");
             gaps.push(Gap { kind: "restore", count: restores as u64, text });
+        }
+        let stolen = self.summary.unattested.iter().map(|it| it.entries.end - it.entries.start);
+        let stolen: u64 = stolen.sum();
+        if stolen > 0 {
+            let text = format!("{} by a stolen key", count(stolen, "entry", "entries"));
+            gaps.push(Gap { kind: "stolen-key", count: stolen, text });
         }
         let missing = self.summary.known.saturating_sub(self.summary.entries);
         if missing > 0 {

@@ -53,6 +53,7 @@ impl Auditor {
         let own = commit.pieces.iter().zip(&mismatches).filter(|(_, is_mismatch)| !**is_mismatch);
         let noted = own.rev().find_map(|(record, _)| noted_list(record, &self.node));
         if let Some(keys) = noted.filter(|_| self.reads_records) {
+            self.learn_thefts(&keys);
             self.keys = Some(Arc::new(keys));
         }
         // A changed entry also breaks the commit signature. Report only the precise finding.
@@ -60,6 +61,7 @@ impl Auditor {
             let finding = self.check_statement(first, commit, &statement, tree.leaves());
             self.findings.extend(finding);
         }
+        self.signers.push(commit, self.sealer);
         // Cache the statement, so that the commit's messages do not repeat a signature finding.
         self.statements.add(self.sealer, commit.signature, &statement);
         // Neighbouring entries prove nothing if an entry or the commit signature is invalid.

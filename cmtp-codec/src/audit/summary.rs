@@ -8,6 +8,7 @@ use crate::audit::finding::Finding;
 use crate::audit::gaps::{Calls, GapKind};
 use crate::audit::period::Period;
 use crate::audit::pruned::Pruned;
+use crate::audit::theft::Unattested;
 use crate::audit::unchecked::UncheckedReceipt;
 use crate::hash::Digest;
 use crate::message::Grade;
@@ -97,6 +98,8 @@ pub struct Summary {
     pub lost: u64,
     /// The restores from a backup, oldest first.
     pub restores: Vec<Restore>,
+    /// The entries of the period that only a stolen key attests.
+    pub unattested: Vec<Unattested>,
     /// The period that was not checked, if the node has pruned its journal. `entries` includes it.
     pub pruned: Option<Pruned>,
     /// The period whose calls must still be in the journal.

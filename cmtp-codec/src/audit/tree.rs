@@ -27,7 +27,12 @@ pub(crate) struct TreeCheck {
     number: u32,
     known: Vec<KnownHead>,
     marks: Vec<MarkedHead>,
+    marked: Marked,
     entries: Levels,
+    /// The latest leaves. A data directory names a mark only after the entries that it covers.
+    recent: VecDeque<Digest>,
+    /// The tree of the leaves before `recent`.
+    older: Levels,
     preamble: Option<Preamble>,
     /// The tree over the tiles' leaves. Built only after an entry has differed from its leaf.
     tiles: Option<Levels>,
@@ -54,6 +59,20 @@ struct MarkedHead {
     not_after: u64,
     /// Whether the entries have another root at this size.
     differs: bool,
+}
+
+/// The largest size and the latest `not_after` of the marks that match the entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Marked {
+    pub(crate) size: u64,
+    pub(crate) not_after: u64,
+}
+
+impl Marked {
+    fn add(&mut self, size: u64, not_after: u64) {
+        self.size = self.size.max(size);
+        self.not_after = self.not_after.max(not_after);
+    }
 }
 
 /// A tile above the leaves, computed from the entries, and also from the leaf tiles if those
@@ -105,6 +124,8 @@ impl TreeCheck {
     /// Starts with the leaves of `tree`, whose number is a multiple of [`Tile::FULL`].
     pub(crate) fn begin_with(&mut self, tree: Levels, findings: &mut Vec<Finding>) {
         self.supplied = tree.size();
+        self.older = tree.clone();
+        self.recent.clear();
         self.entries = tree;
         self.tiles = None;
         self.ahead.clear();
@@ -128,6 +149,24 @@ impl TreeCheck {
         if !self.marks.iter().any(|it| it.head == head && it.not_after == not_after) {
             self.marks.push(MarkedHead { head, not_after, differs: false });
         }
+    }
+
+    /// [AUD-37] Compares a mark with the latest leaves. A difference is no finding, because a restore may have lost its tree.
+    pub(crate) fn match_recent(&mut self, head: TreeHead, not_after: u64) {
+        if !(self.older.size()..=self.entries.size()).contains(&head.size) {
+            return;
+        }
+        let mut tree = self.older.clone();
+        for (_, leaf) in (tree.size()..head.size).zip(&self.recent) {
+            tree.push(*leaf, |_, _| {});
+        }
+        if tree.root() == head.root {
+            self.marked.add(head.size, not_after);
+        }
+    }
+
+    pub(crate) const fn marked(&self) -> Marked {
+        self.marked
     }
 
     /// [AUD-13] Reports the marks of `keys` since the last restore that do not match the entries.
@@ -242,6 +281,12 @@ impl TreeCheck {
             }
         };
         self.entries.push(leaf, |tile, hashes| collect_upper(&mut by_entries, tile, hashes));
+        if self.recent.len() == RECENT_MAX
+            && let Some(oldest) = self.recent.pop_front()
+        {
+            self.older.push(oldest, |_, _| {});
+        }
+        self.recent.push_back(leaf);
         if let Some(tiles) = &mut self.tiles {
             tiles.push(stored.unwrap_or(leaf), |tile, hashes| {
                 collect_upper(&mut by_tiles, tile, hashes)
@@ -269,6 +314,9 @@ impl TreeCheck {
         }
         for mark in &mut self.marks {
             mark.differs |= differs(&mark.head);
+            if mark.head.size == size && mark.head.root == self.entries.root() {
+                self.marked.add(size, mark.not_after);
+            }
         }
         let Some(log) = self.log.filter(|log| log.size == size) else { return };
         let by_entries = self.entries.root() == log.root;
@@ -303,6 +351,8 @@ impl TreeCheck {
 
 /// [NKY-3] The time from a mark to its `not_after`, in microseconds.
 const MARK_DELAY: u64 = 2_000_000;
+/// The number of leaves in 1 MiB. For an older mark, the next audit has the key list from its start.
+const RECENT_MAX: usize = 32_768;
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,9 @@
 
 use cmtp_base::text::format_duration;
 use cmtp_codec::PublicKey;
-use cmtp_codec::audit::{Calls, Check, GapKind, Pruned, Restore, Summary, UncheckedReceiptReason};
+use cmtp_codec::audit::{
+    Calls, Check, GapKind, Pruned, Restore, Summary, Unattested, UncheckedReceiptReason,
+};
 use cmtp_codec::fleet::NodeState;
 use cmtp_spec::{EntryType, KeyUse, SECOND, limits};
 use cmtp_view::value::{self, count};
@@ -36,6 +38,7 @@ impl AuditReport {
         let summary = &self.summary;
         let mut all = Vec::from_iter(self.trust());
         all.extend(self.theft());
+        all.extend(summary.unattested.iter().map(|it| self.unattested(it)));
         all.extend(self.fleet_state());
         all.extend(self.end());
         all.extend(self.log());
@@ -76,7 +79,19 @@ impl AuditReport {
     fn theft(&self) -> Option<Caveat> {
         let text = "only keys that were declared stolen have signed it, so a thief could have written it; audit \
                     an archive from after the rotation";
-        self.may_be_forged.then(|| Caveat::new(text).decides("stolen-key", true))
+        self.context.is_end_stolen.then(|| Caveat::new(text).decides("stolen-key", true))
+    }
+
+    /// [AUD-37]
+    fn unattested(&self, unattested: &Unattested) -> Caveat {
+        let is_open = self.context.may_be_spliced(unattested);
+        let text = format!(
+            "only a stolen key has signed entries {}-{}, so a thief could have replaced them{}",
+            unattested.entries.start,
+            unattested.entries.end - 1,
+            self.acceptance(is_open),
+        );
+        Caveat::new(&text).decides("stolen-key", is_open)
     }
 
     /// [FLT-9] [AUD-23]
@@ -217,7 +232,11 @@ impl AuditReport {
     }
 
     fn acceptance(&self, is_open: bool) -> String {
-        match is_open && self.is_trusted && !self.may_be_forged && self.summary.findings == 0 {
+        match is_open
+            && self.is_trusted
+            && !self.context.is_end_stolen
+            && self.summary.findings == 0
+        {
             true => format!(
                 "; once the operator has explained it, run: cmtp audit accept {}",
                 self.node

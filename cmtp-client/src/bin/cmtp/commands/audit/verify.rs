@@ -346,6 +346,8 @@ impl Verify {
                 stored = stored.and_then(|()| keep_loss(home, &node, checkpoint));
             }
             check_stored(home, "checkpoint", stored.and(keys_stored.unwrap_or(Ok(()))))?;
+        } else if let Some((home, checkpoint)) = loss {
+            check_stored(home, "checkpoint", keep_loss(home, &node, checkpoint))?;
         }
         Ok(self.outcome(result.verdict()))
     }

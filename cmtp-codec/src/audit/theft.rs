@@ -1,0 +1,100 @@
+//! [AUD-37] The entries that only a stolen key attests.
+//!
+//! A commit's signature covers no other commit. The thief of a layer key has the log key too, and so
+//! can replace any entries of a copy with backdated ones. Only a mark rules that out.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use cmtp_spec::{EntryType, JournalMode, KeyUse, SECOND, limits};
+
+use crate::audit::{Auditor, TreeHead};
+use crate::hash::Digest;
+use crate::journal::Commit;
+use crate::key::PublicKey;
+use crate::keylist::KeyList;
+use crate::trust::Verified;
+
+/// Entries that a stolen key has signed, and that no mark covers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unattested {
+    /// Their indexes.
+    pub entries: Range<u64>,
+    /// Whether the new key shows that the node wrote these indexes during the rotation.
+    pub is_in_rotation: bool,
+}
+
+/// The keys that have signed the commits so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Signers {
+    runs: Vec<Run>,
+    /// The keys that any known list marks. A thief can record an older list again.
+    stolen: BTreeSet<PublicKey>,
+}
+
+/// Consecutive commits by one key.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    key: PublicKey,
+    first: u64,
+    /// Its first commit whose signature covers an index.
+    anchor: Option<Anchor>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Anchor {
+    time: u64,
+    has_list: bool,
+}
+
+impl Signers {
+    /// Takes the next commit, which `key` has signed.
+    pub(crate) fn push(&mut self, commit: &Commit, key: PublicKey) {
+        if self.runs.last().is_none_or(|it| it.key != key) {
+            self.runs.push(Run { key, first: commit.first, anchor: None });
+        }
+        if let Some(run) = self.runs.last_mut().filter(|_| commit.mode == JournalMode::WAL) {
+            run.anchor.get_or_insert_with(|| Anchor {
+                time: commit.time,
+                has_list: commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::KEYS),
+            });
+        }
+    }
+}
+
+impl Auditor {
+    /// Learns the keys that a list marks, and compares its marks with the latest entries.
+    pub(super) fn learn_thefts(&mut self, keys: &Verified<KeyList>) {
+        for listed in &keys.keys {
+            if listed.key_use == KeyUse::MARK {
+                let head = TreeHead { size: listed.not_before, root: Digest(listed.key.0) };
+                self.tree.match_recent(head, listed.not_after);
+            } else if listed.key_use == KeyUse::LAYER && keys.is_marked(&listed.key) {
+                self.signers.stolen.insert(listed.key);
+            }
+        }
+    }
+
+    /// Returns the unattested entries that may have replaced calls from `start` on, oldest first.
+    pub(super) fn unattested(&self, start: u64) -> Vec<Unattested> {
+        let marked = self.tree.marked();
+        let rotated_by = marked.not_after.saturating_add(limits::KEYS_OVERLAP * SECOND);
+        let mut found = Vec::new();
+        let mut end = self.next;
+        // A thief chooses the times of its commits, so only the next one by another key dates them.
+        let mut next: Option<Anchor> = None;
+        for run in self.signers.runs.iter().rev() {
+            let entries = run.first.max(marked.size).max(self.base.index)..end;
+            end = run.first;
+            if !self.signers.stolen.contains(&run.key) {
+                next = run.anchor.or(next);
+            } else if !entries.is_empty() && next.is_none_or(|it| it.time >= start) {
+                let is_in_rotation = next.is_some_and(|it| it.has_list && it.time <= rotated_by);
+                found.push(Unattested { entries, is_in_rotation });
+            }
+        }
+        found.reverse();
+        found
+    }
+}
