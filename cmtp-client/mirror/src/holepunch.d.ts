@@ -77,8 +77,18 @@ declare module "hyperdrive" {
 declare module "hyperswarm" {
   import { Duplex } from "node:stream";
 
+  export interface Connection extends Duplex {
+    readonly opened: Promise<boolean>;
+    readonly isInitiator: boolean;
+    readonly handshakeHash: Buffer;
+    readonly remotePublicKey: Buffer;
+    readonly rawStream: Duplex;
+    readonly keepAlive: number;
+    setKeepAlive(ms: number): void;
+  }
+
   export default class Hyperswarm {
-    on(event: "connection", listener: (connection: Duplex) => void): this;
+    on(event: "connection", listener: (connection: Connection) => void): this;
     join(topic: Buffer): unknown;
   }
 }

@@ -2,12 +2,14 @@
 
 import { once } from "node:events";
 import net from "node:net";
-import { PassThrough } from "node:stream";
+import { Duplex, PassThrough } from "node:stream";
 import { pipeline } from "node:stream/promises";
+import { callbackify } from "node:util";
 
 import { Exit, Fatal, describe, retry } from "./failure.js";
 
 /** @import Corestore from "corestore" */
+/** @import { Connection } from "hyperswarm" */
 /** @typedef {{ host: string, port: number }} Address */
 /** @typedef {{ listen: Address, peers: Address[], swarm: boolean }} NetworkOptions */
 
@@ -16,10 +18,10 @@ import { Exit, Fatal, describe, retry } from "./failure.js";
  * @param {Corestore} store
  * @param {Buffer} topic The drive's discovery key.
  * @param {NetworkOptions} options
- * @param {() => Promise<void>} [beforeSend] Bytes for a TCP peer wait for a call of it.
+ * @param {() => Promise<void>} [beforeSend] Bytes for a peer wait for a call of it.
  */
 export async function joinPeers(store, topic, options, beforeSend) {
-  if (options.swarm) await joinSwarm(store, topic);
+  if (options.swarm) await joinSwarm(store, topic, beforeSend);
   // Peers that call may leave at any time, so their errors are not reported.
   const server = net.createServer((socket) => replicate(socket, store.replicate(false), beforeSend).catch(() => {}));
   server.maxConnections = CONNECTIONS_MAX;
@@ -47,7 +49,7 @@ export async function listen(server, address) {
 
 /**
  * @param {net.Socket} socket
- * @param {import("node:stream").Duplex} stream
+ * @param {Duplex} stream
  * @param {() => Promise<void>} [beforeSend]
  */
 function replicate(socket, stream, beforeSend) {
@@ -72,8 +74,9 @@ function replicate(socket, stream, beforeSend) {
 /**
  * @param {Corestore} store
  * @param {Buffer} topic
+ * @param {() => Promise<void>} [beforeSend]
  */
-async function joinSwarm(store, topic) {
+async function joinSwarm(store, topic, beforeSend) {
   const { default: Hyperswarm } = await import("hyperswarm").catch(() => {
     throw new Fatal(
       Exit.USAGE,
@@ -81,7 +84,39 @@ async function joinSwarm(store, topic) {
         "npm install --no-save --ignore-scripts hyperswarm@4",
     );
   });
-  new Hyperswarm().on("connection", (connection) => store.replicate(connection)).join(topic);
+  new Hyperswarm()
+    .on("connection", (connection) => store.replicate(beforeSend ? delayWrites(connection, beforeSend) : connection))
+    .join(topic);
+}
+
+/**
+ * Wraps an open connection of a swarm, so that messages wait for a call of `beforeSend`. Hyperswarm owns the socket, so
+ * they must wait before their encryption.
+ * @param {Connection} connection
+ * @param {() => Promise<void>} beforeSend
+ */
+function delayWrites(connection, beforeSend) {
+  /** @param {{ chunk: Buffer }[]} messages */
+  async function send(messages) {
+    await beforeSend();
+    for (const { chunk } of messages) {
+      if (!connection.write(chunk)) await once(connection, "drain");
+    }
+  }
+  const stream = new Duplex({
+    readableObjectMode: true,
+    writableHighWaterMark: BATCH_BYTES,
+    read: () => connection.resume(),
+    writev: callbackify(send),
+  });
+  connection.on("data", (message) => stream.push(message) || connection.pause());
+  connection.on("end", () => stream.destroy()).on("error", () => {}).on("close", () => stream.destroy());
+  stream.on("close", () => connection.destroy());
+  connection.setKeepAlive(KEEP_ALIVE_MS);
+  // Hypercore binds its messages to the connection's handshake.
+  const { opened, isInitiator, handshakeHash, remotePublicKey, rawStream, keepAlive } = connection;
+  const handshake = { opened, isInitiator, handshakeHash, remotePublicKey };
+  return Object.assign(stream, handshake, { rawStream, keepAlive, noiseStream: stream, userData: null });
 }
 
 /** @param {Address} address */
@@ -92,5 +127,6 @@ function format({ host, port }) {
 /** The messages that gather during one sync share the next. */
 const BATCH_BYTES = 256 << 10;
 const CONNECTIONS_MAX = 256;
-/** Hypercore sends a keep-alive every 5 seconds. */
+/** Hypercore's own interval. */
+const KEEP_ALIVE_MS = 5000;
 const SILENCE_MAX_MS = 60_000;

@@ -95,7 +95,25 @@ test("a node cannot fill the disk by skipping event numbers", async (t) => {
   assert.equal(events.length, 1);
 });
 
-test("a power cut loses no block that a peer has", async (t) => {
+test("a power cut loses no block that a peer has", (t) => cutPower(t, { swarm: false }));
+test("a power cut loses no block that a swarm has", (t) => cutPower(t, { swarm: true }));
+
+/** Takes the place of the package hyperswarm. It accepts peers on loopback, and prints its address. */
+const SWARM = `
+  import { EventEmitter } from "node:events";
+  import net from "node:net";
+  import SecretStream from "${import.meta.resolve("@hyperswarm/secret-stream")}";
+  export default class extends EventEmitter {
+    join() {
+      const server = net.createServer((socket) => {
+        const connection = new SecretStream(false, socket);
+        connection.on("open", () => this.emit("connection", connection));
+      });
+      server.listen(0, "127.0.0.1", () => console.error("swarm on 127.0.0.1:" + server.address().port));
+    }
+  }`;
+
+async function cutPower(t, { swarm }) {
   const world = await World.create(t, ["0xE:notices"]);
   // Notes how much of each write-ahead log is synced.
   const disk = `
@@ -111,13 +129,19 @@ test("a power cut loses no block that a peer has", async (t) => {
     };`;
   fs.writeFileSync(world.path("disk.cjs"), disk);
   fs.writeFileSync(world.path("synced"), "");
-  world.mirrorUser.NODE_OPTIONS = `--require ${world.path("disk.cjs")}`;
+  const hook = `export const resolve = (name, context, next) =>
+    next(name === "hyperswarm" ? "${world.path("swarm.mjs")}" : name, context);`;
+  fs.writeFileSync(world.path("swarm.mjs"), SWARM);
+  fs.writeFileSync(world.path("hook.mjs"), hook);
+  world.mirrorUser.NODE_OPTIONS = `--require ${world.path("disk.cjs")} --loader ${world.path("hook.mjs")}`;
   const args = ["--channel", "notices", "--public-for-ever"];
-  const mirror = await world.serve(args);
-  const peer = await Peer.open(world, mirror);
+  const mirror = await world.serve(swarm ? [...args, "--swarm"] : args);
+  const listen = swarm ? (await mirror.says(/swarm on (\S+)\n/))[1] : mirror.listen;
+  const peer = await Peer.open(world, { key: mirror.key, listen });
   const events = await peer.channel("notices");
   await world.publish("notices", 3);
   await world.until(() => events.length === 3);
+  assert.equal((await blocksOf(events)).length, 3);
   await mirror.kill();
   await world.node.kill();
 
@@ -133,7 +157,7 @@ test("a power cut loses no block that a peer has", async (t) => {
   const kept = await late.channel("notices");
   await kept.update({ wait: true });
   assert.equal(kept.length, 3);
-});
+}
 
 test("tiles are named as in C2SP tlog-tiles", () => {
   const names = (known, size) => [...addedTiles(known, size)].map((tile) => tile.name.slice("tile/".length));
