@@ -89,6 +89,11 @@ impl Entry {
         )
     }
 
+    /// [CLU-51] Returns whether the entry has the name of an API key. It is erased like a message.
+    pub const fn is_key_name(&self) -> bool {
+        matches!(self.entry_type, EntryType::KEY_NAME)
+    }
+
     /// Returns whether this is its message's last entry. Meaningful only if
     /// [`Entry::is_of_message`].
     pub const fn ends_message(&self) -> bool {

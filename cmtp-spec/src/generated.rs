@@ -93,6 +93,7 @@ crate::registry! {
         API_KEYS = 20, "api-keys", "API keys were added, changed or removed; F is the digest of the JSON text that lists them.";
         TASK = 21, "task", "An MCP server has created a task for a caller, or gets a caller's first write; F is the digest of two MACs.";
         MCP_REQUEST = 22, "mcp-request", "A request of an MCP session is about to be sent, or has got its response; F is the digest of its name and that state.";
+        KEY_NAME = 23, "key-name", "The name of a cluster's API key, which can be erased; F is the digest of the JSON text that has it.";
     }
 }
 

@@ -389,6 +389,12 @@ class Audit:
         if kind == "changes" and content is None:
             # CON-15: as a message that was forgotten, which an entry `expired` has to name.
             self.seals[entry["seal"]], self.ends[index] = (entry["message_id"], 0, 2), entry["seal"]
+        elif kind == "key-name":
+            # CLU-51: erased as a message is.
+            self.seals[entry["seal"]] = entry["message_id"], 0, 2 if cores is None else int(content is None)
+            if content is not None:
+                self._own(kind, entry, content)
+                require(json.loads(content).keys() == {"salt", "api", "name"}, "CLU-51", "not the name of an API key")
         elif kind in OWN_TYPES:
             require(begin == index and not cores, "entry", "the node's own, and it has cores or joins another")
             self._own(kind, entry, content)

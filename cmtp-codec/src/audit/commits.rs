@@ -185,6 +185,9 @@ impl Auditor {
         let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
         if is_erased && entry.entry_type == EntryType::CHANGES {
             self.erased.add_keyless(index);
+        } else if is_erased && entry.is_key_name() {
+            // [CLU-51]
+            self.erased.add(index, record, !record.hidden.keys.has_cores());
         } else if is_erased {
             self.findings.push(Finding::at(index, What::NoteGone));
         }

@@ -126,10 +126,10 @@ impl Survivor {
 
 /// Writes out the journal's settings, because a single node takes its own from files.
 fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
-    if let Some(config) = replica.note(EntryType::CONFIG)? {
-        let shared = shared_part(&String::from_utf8_lossy(&config));
+    if let Some(config) = replica.named_config()? {
+        let shared = shared_part(&config);
         write_whole(&data.join(RECOVERED_CONFIG), shared.as_bytes(), Existing::Replace)?;
-        write_api_keys(&String::from_utf8_lossy(&config), data)?;
+        write_api_keys(&config, data)?;
     }
     let Some(listing) = replica.note(EntryType::POLICY)?.filter(|it| !it.is_empty()) else {
         return Ok(());

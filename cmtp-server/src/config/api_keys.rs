@@ -40,6 +40,9 @@ pub struct ApiKey {
     /// The time of the last change of the groups, in microseconds since 1970. A restore keeps the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<u64>,
+    /// [CLU-51] In a `config` entry, the index of the entry that has the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) name_entry: Option<u64>,
 }
 
 impl ApiKey {
@@ -92,6 +95,7 @@ impl ApiKey {
             created: 0,
             sha256: sha256.to_owned(),
             since: None,
+            name_entry: None,
             changed: None,
         })
     }
@@ -263,6 +267,7 @@ impl ApiKey {
             created: clock::now_seconds(),
             sha256: format!("{}{suffix}", Self::hash(secret.as_bytes())),
             since: Some(since),
+            name_entry: None,
             changed: None,
         };
         keys.push(key.clone());

@@ -1,10 +1,11 @@
-//! [ERA-10] The search for a person in the node's own entries, which no erasure reaches.
+//! [ERA-10] The search for a person in the node's own entries.
 
 use cmtp_client::audit::search::Filter;
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_view::Extent;
 
 use crate::config::api_keys_of;
+use crate::node::epoch::key_names::KeyName;
 
 /// The words with which a configuration, a policy or the list of peers would name a person.
 pub(crate) struct PersonName<'a> {
@@ -44,14 +45,25 @@ impl<'a> PersonName<'a> {
     /// Returns whether the content of one of those entries has the name.
     pub(crate) fn is_in(&self, settings: &[u8]) -> bool {
         let settings = String::from_utf8_lossy(settings);
-        let has_text = match self.ignores_case {
-            true => self.extent.is_in(&self.text.to_lowercase(), &settings.to_lowercase()),
-            false => self.extent.is_in(&self.text, &settings),
-        };
-        has_text || self.is_key_in(&settings)
+        self.is_in_text(&settings) || self.is_key_in(&settings)
     }
 
-    /// [DOR-25] Returns whether a cluster's configuration has the user's API key.
+    /// Returns whether the content of a `key-name` entry has the name.
+    pub(super) fn is_key_name(&self, content: &[u8]) -> bool {
+        KeyName::parse(content).is_some_and(|key| {
+            self.api.is_none_or(|own| own.as_str() == key.api)
+                && self.is_in_text(&DoorUser::of(DoorUser::API_KEY, &key.name).id)
+        })
+    }
+
+    fn is_in_text(&self, text: &str) -> bool {
+        match self.ignores_case {
+            true => self.extent.is_in(&self.text.to_lowercase(), &text.to_lowercase()),
+            false => self.extent.is_in(&self.text, text),
+        }
+    }
+
+    /// [CLU-51] Returns whether the configuration of a cluster below level 6 has the user's API key.
     fn is_key_in(&self, config: &str) -> bool {
         let Some((DoorUser::API_KEY, name)) = self.text.split_once('/') else { return false };
         let apis = config.contains(name).then(|| api_keys_of(config).ok().flatten()).flatten();

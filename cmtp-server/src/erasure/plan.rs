@@ -19,6 +19,7 @@ use crate::erasure::options::CheckedOptions;
 use crate::erasure::permanent::describe_permanent;
 use crate::erasure::subject::{Mention, Subject};
 use crate::erasure::targets::{Contracts, RecordedExchange, Stored};
+use crate::node::epoch::key_names::KeyName;
 use crate::node::replica::is_importing;
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::{
@@ -133,6 +134,8 @@ impl<'a> Plan<'a> {
             _ => Mention::Absent,
         };
         let person = subject.person_name();
+        let mut key_names = Vec::new();
+        let mut config = None;
         let check = inspect(journal, node, &scope, search, |entry, mention| {
             erasure.program.reads(Some(entry.index));
             plan.last_time = entry.entry.time;
@@ -146,9 +149,16 @@ impl<'a> Plan<'a> {
             if Degree::of(entry.entry.entry_type) >= Some(degree) {
                 plan.last_erasure = Some(entry.index);
             }
-            if person.as_ref().zip(entry.settings.as_ref()).is_some_and(|(name, it)| name.is_in(it))
-            {
-                plan.permanent.push(entry.index);
+            if let Some((person, content)) = person.as_ref().zip(entry.settings.as_ref()) {
+                if !entry.entry.is_key_name() {
+                    plan.permanent.extend(person.is_in(content).then_some(entry.index));
+                } else if person.is_key_name(content) {
+                    let target = "the name of a removed API key".to_owned();
+                    key_names.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
+                }
+                if entry.entry.entry_type == EntryType::CONFIG {
+                    config = Some((entry.index, content.clone()));
+                }
             }
             let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };
             if subject.misses_by_date(message, entry.entry.time) {
@@ -205,6 +215,12 @@ impl<'a> Plan<'a> {
                 _ => false,
             }
         });
+        // [CLU-51] A name stays while a key has it, or is about to get it.
+        if let Some((newest, config)) = config {
+            let used = KeyName::entries_of(&String::from_utf8_lossy(&config));
+            key_names.retain(|it| it.entry < newest && !used.contains(&it.entry));
+            plan.messages.append(&mut key_names);
+        }
         let (owned, same_name) = names.select();
         plan.messages.extend(owned);
         if with_mentions { &mut plan.messages } else { &mut plan.mentions }.extend(same_name);

@@ -3,6 +3,8 @@
 //! For everything but storage, a new leader is a restart: sessions, policies, routes and consumer
 //! groups are loaded from the journal and the index, and unfinished messages are closed.
 
+pub(crate) mod key_names;
+
 use std::sync::Arc;
 
 use cmtp_codec::mesh::PeerList;
@@ -90,14 +92,15 @@ impl Standby {
     /// member's. Blocks on the disk.
     pub(crate) fn settings(&self) -> Result<SharedSettings, NodeError> {
         let note = |kind| self.replica.note(kind).map_err(RebuildError::from);
-        let Some(config) = note(EntryType::CONFIG)? else { return SharedSettings::of(&self.local) };
+        let config = self.replica.named_config().map_err(RebuildError::from)?;
+        let Some(config) = config else { return SharedSettings::of(&self.local) };
         // A journal without a policy entry is from a node that authorized by scope alone.
         let policy =
             note(EntryType::POLICY)?.map_or_else(|| Policies::none().note().into(), Vec::from);
         // The leader adds that policy, so the operator's commands do not see it.
         let policy = ListenerPolicy::default().add_to_note(&policy)?;
         let peers = note(EntryType::PEERS)?.and_then(|entry| unless_empty(&entry));
-        Ok(SharedSettings { config: String::from_utf8_lossy(&config).into_owned(), policy, peers })
+        Ok(SharedSettings { config, policy, peers })
     }
 
     /// Returns the digest of the journal's newest `members` entry, if there is one.
@@ -114,6 +117,18 @@ impl Standby {
         let keys = self.replica.journal().signing();
         settings.checked_peers(&keys.public())?;
         Ok(Routes::check(&config, &self.services, &keys)?)
+    }
+
+    /// [CLU-51] Removes the names from the files that [`SharedSettings::with_first_api_keys`] has read.
+    fn clear_first_names(&self, shared: &Config) {
+        let data = &self.local.data;
+        for api in ApiKeyFile::apis_in_node(data) {
+            if shared.api_keys.as_ref().is_some_and(|all| all.contains_key(api.as_str()))
+                && let Err(error) = ApiKeyFile::in_node(data, &api).clear_names()
+            {
+                tracing::warn!(%error, "cannot remove the names from an unused file of API keys");
+            }
+        }
     }
 
     /// Opens the node for `epoch`. `members` cosign its checkpoints.
@@ -138,7 +153,8 @@ impl Standby {
             .rotate(Arc::clone(&keys), notes.missing(&keys)?)
             .await
             .map_err(RebuildError::from)?;
-        settings.journal(&journal, &notes).await?;
+        settings.journal(&journal, &notes, replica).await?;
+        self.clear_first_names(&config);
         let log = replica.log()?;
         self.bus.iter().for_each(|bus| bus.renew(Arc::clone(&keys)));
         let foundation = Foundation {
@@ -237,9 +253,15 @@ impl SharedSettings {
     }
 
     /// Journals, in one commit, the parts that differ from the newest `notes`.
-    async fn journal(&self, journal: &Journal, notes: &NodeNotes) -> Result<(), RebuildError> {
+    async fn journal(
+        &self,
+        journal: &Journal,
+        notes: &NodeNotes,
+        replica: &Replica,
+    ) -> Result<(), RebuildError> {
+        let config = replica.without_key_names(&self.config, journal).await?;
         let parts = [
-            (EntryType::CONFIG, self.config.as_bytes(), notes.config),
+            (EntryType::CONFIG, config.as_bytes(), notes.config),
             (EntryType::POLICY, &self.policy, notes.policy.or(Some(Policies::none().digest()))),
             (EntryType::PEERS, self.peers_note(), notes.peers.or(Some(Digest::of(NO_PEERS)))),
         ];
@@ -310,7 +332,7 @@ impl Node {
         let live = live(&config, &self.backends, &self.pipeline.live().issuers, &iam.keys.get())?;
         let notes = NodeNotes::read(standby.replica.index()).map_err(RebuildError::from)?;
         // [POL-10] A set MUST be journalled before it takes effect.
-        settings.journal(&self.pipeline.ledger.journal, &notes).await?;
+        settings.journal(&self.pipeline.ledger.journal, &notes, &standby.replica).await?;
         iam.policies.replace(policies).await;
         self.set_live(live);
         self.revoke_unsupported().await?;

@@ -78,7 +78,10 @@ impl<'a> LostEntries<'a> {
         if piece.hidden.keys.has_content() || self.fail_on < FailOn::DamagedKeys {
             return Ok(false);
         }
-        if piece.entry.is_of_message() || piece.entry.entry_type == EntryType::CHANGES {
+        if piece.entry.is_of_message()
+            || piece.entry.is_key_name()
+            || piece.entry.entry_type == EntryType::CHANGES
+        {
             let is_state = is_local_write(at, piece) || !piece.entry.is_of_message();
             return Ok(self.fail_on == FailOn::MissingKeys
                 && is_state

@@ -289,7 +289,8 @@ impl Repair {
 /// Returns whether anything has changed.
 fn restore_keys(index: u64, piece: &mut Record, copy: Option<&Record>, survey: &Survey) -> bool {
     let Record { entry, hidden, .. } = piece;
-    let may_be_erased = entry.is_of_message() || entry.entry_type == EntryType::CHANGES;
+    let may_be_erased =
+        entry.is_of_message() || entry.is_key_name() || entry.entry_type == EntryType::CHANGES;
     let before = hidden.clone();
     // Retention empties a record whose keys are zeros. Any other keeps its own ciphertexts.
     let is_emptied = before.content.is_empty();

@@ -327,9 +327,8 @@ class Failures(Single):
             until("it is archived", lambda: self.texts("private"))
             older = {it: self.storage.request("GET", it) for it in self.storage.list(f"keys/{self.prefix}/") if "/keys/0" in it}
             follower = next(it for it in members if it is not leader)
-            erased = follower.cmtpd("erase", "--forget", "--user", "api_key/bob", "--yes", "--root", root, code=1)
             # The killed member can't confirm the second erasure.
-            self.assertEqual("no call is left to erase" in erased.stderr, count == 1, erased.stderr)
+            follower.cmtpd("erase", "--forget", "--user", "api_key/bob", "--yes", "--root", root, code=count - 1)
             self.assertEqual(self.texts("private"), 0)
             # [ARC-19]
             for item in older.items():

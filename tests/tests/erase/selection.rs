@@ -3,7 +3,9 @@
 use std::fs;
 use std::net::TcpListener;
 
+use cmtp_codec::journal::Record;
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
+use cmtp_tests::load::pieces;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, OutputExt, assert_has};
 use serde_json::{Value, json};
@@ -312,22 +314,57 @@ fn an_erasure_names_each_configuration_and_policy_that_keeps_the_person() {
 }
 
 #[test]
-fn an_erasure_names_the_entries_with_a_removed_key_of_a_cluster() {
-    // [ERA-10] [DOR-25]
+fn a_cluster_erases_the_name_of_a_removed_key() {
+    // [ERA-10] [CLU-51]
     let (_api, route) = route();
     let https = "[https]\nlisten = \"127.0.0.1:0\"\nplain = true\n";
-    let cluster = Cluster::start(&(route + "public = [\"*\"]\n" + https), 1);
-    succeeds(&cluster[1], &["api-key", "add", "ada", "--for", "shop"]);
-    succeeds(&cluster[1], &["api-key", "remove", "ada", "--for", "shop"]);
-    let root = cluster.root();
-    for (user, api, error) in [
-        ("api_key/ada", "shop", "the name stays forever"),
-        ("api_key/ada", "crm", "no message matches"),
-        ("api_key/ad", "shop", "no message matches"),
-    ] {
-        let erase = ["erase", "--forget", "--yes", "--root", &root, "--user", user, "--for", api];
-        assert_has(&fails(&cluster[1], &erase), &[error]);
+    let mut cluster = Cluster::single_node(&(route + "public = [\"*\"]\n" + https), None);
+    for name in ["zoe.early", "zoe.kept"] {
+        succeeds(&cluster[1], &["api-key", "add", name, "--for", "shop"]);
     }
+    cluster.init();
+    cluster.grow(3);
+    let root = cluster.root();
+    let backup = cluster.file("backup").display().to_string();
+    succeeds(&cluster[1], &["api-key", "add", "zoe.late", "--for", "shop"]);
+    succeeds(&cluster[1], &["backup", &backup]);
+    for name in ["zoe.early", "zoe.late"] {
+        succeeds(&cluster[1], &["api-key", "remove", name, "--for", "shop"]);
+    }
+    for (degree, user, api, is_erased) in [
+        ("--forget", "api_key/zoe.early", "crm", false),
+        ("--forget", "api_key/zoe", "shop", false),
+        ("--forget", "api_key/zoe.kept", "shop", false),
+        ("--forget", "api_key/zoe.early", "shop", true),
+        ("--redact", "api_key/zoe.late", "shop", true),
+    ] {
+        let erase = ["erase", degree, "--yes", "--root", &root, "--user", user, "--for", api];
+        if is_erased {
+            succeeds(&cluster[1], &erase);
+        } else {
+            assert_has(&fails(&cluster[1], &erase), &["no message matches"]);
+        }
+    }
+    let has_only_kept = |text: String| {
+        let found = ["zoe.early", "zoe.kept", "zoe.late"].map(|name| text.contains(name));
+        assert_eq!(found, [false, true, false], "{text}");
+    };
+    has_only_kept(succeeds(&cluster[1], &["api-key", "list"]));
+    for id in [3, 2, 1] {
+        cluster.stop(id);
+    }
+    for member in [&cluster[1], &cluster[2]] {
+        let content = |it: Record| it.hidden.content(&it.entry.seal).unwrap_or_default();
+        let journal = Vec::from_iter(pieces(member).into_iter().flat_map(content));
+        let file = fs::read(member.data().join("doors/shop/api-keys.json")).unwrap_or_default();
+        has_only_kept(String::from_utf8_lossy(&[journal, file].concat()).into_owned());
+    }
+    holds(&cluster[2]);
+    let data = cluster[2].data().to_str().unwrap();
+    let audit = Home::new().cmtp(["audit", "verify", "--json", "--pin", &cluster.did, data]);
+    assert_eq!(audit.json()["counts"]["findings"], 0);
+    succeeds(&cluster[1], &["restore", &backup, "--root", &root]);
+    has_only_kept(succeeds(&cluster[1], &["api-key", "list"]));
 }
 
 #[test]

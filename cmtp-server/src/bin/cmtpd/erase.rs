@@ -94,8 +94,8 @@ use crate::terminal::{confirm, note, print_line};
 /// In a cluster, the command names the members that have not finished, and exits 1. Repeat it on the
 /// same member until it names none.
 ///
-/// The journal keeps each configuration and policy forever, and in a cluster the names of API keys. If
-/// one of them names the person, the command erases the calls, lists those entries and exits 1.
+/// The journal keeps each configuration and policy forever. If one of them names the person, the command
+/// erases the calls, lists those entries and exits 1.
 ///
 /// A node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
 /// `cmtpd fleet erase`. On one of its nodes, --of, --name and the filters need --this-node.

@@ -116,6 +116,7 @@ mod tests {
             created: 0,
             since: None,
             changed: None,
+            name_entry: None,
             sha256: digit.repeat(64),
         }
     }

@@ -167,6 +167,22 @@ impl ApiKeyFile {
         self.rewrite(|| if self.is_lost() { Ok(Vec::new()) } else { self.entries() }, change)
     }
 
+    /// Removes the users' names, so that no key admits anybody. The file keeps its time, by which a restore tells a
+    /// later key from a removed one.
+    pub(crate) fn clear_names(&self) -> Result<(), ApiKeyError> {
+        let has_name = |key: &ApiKey| !key.name.is_empty() && !key.is_removed_name();
+        if !self.entries()?.iter().any(has_name) {
+            return Ok(());
+        }
+        let modified = fs::metadata(&self.path).and_then(|it| it.modified());
+        let modified = modified.map_err(|error| self.io(error))?;
+        self.change(|keys| {
+            keys.iter_mut().filter(|key| has_name(key)).for_each(|key| key.name.clear());
+            Ok(())
+        })?;
+        File::open(&self.path).and_then(|it| it.set_modified(modified)).map_err(|it| self.io(it))
+    }
+
     fn rewrite<T>(
         &self,
         read: impl FnOnce() -> Result<Vec<ApiKey>, ApiKeyError>,

@@ -23,6 +23,8 @@ impl ErasedMessage {
             true => entry.ends_message() && entry.seal == self.note.seal,
             false => !entry.ends_message(),
         };
-        is_in_place && entry.is_of_message() && entry.message_id == self.note.message_id
+        is_in_place
+            && (entry.is_of_message() || entry.is_key_name())
+            && entry.message_id == self.note.message_id
     }
 }

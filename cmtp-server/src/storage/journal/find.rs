@@ -79,6 +79,10 @@ impl Journal {
 
     /// Collects every message that shares its id with a named one.
     fn candidates(&self, names: &HashSet<Named>) -> io::Result<Candidates> {
+        // [CLU-51] A mistyped index must not destroy the name of a key that is in use.
+        let is_erasable = |entry: &Entry| {
+            entry.is_of_message() || entry.is_key_name() && names.contains(&Named::Seal(entry.seal))
+        };
         let mut found = Candidates::default();
         let mut named = BTreeMap::new();
         // Any older message may have the same id, so an id stays here.
@@ -87,7 +91,7 @@ impl Journal {
         for first in self.store.files_from(0).into_iter().rev() {
             self.each_entry(first..std::mem::replace(&mut end, first), |index, entry| {
                 let is_named = names_of(index, &entry).iter().any(|name| names.contains(name));
-                if is_named && entry.is_of_message() {
+                if is_named && is_erasable(&entry) {
                     named.insert(index, entry.message_id);
                     left.remove(&Named::Seal(entry.seal));
                 }
@@ -107,7 +111,7 @@ impl Journal {
             if !ids.contains(&entry.message_id) {
                 return;
             }
-            if entry.is_of_message() {
+            if is_erasable(&entry) {
                 entries.push(index);
             } else if let Some(degree) = Degree::of(entry.entry_type) {
                 found.notes.entry(entry.seal).or_default().push((index, degree));

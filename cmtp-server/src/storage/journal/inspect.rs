@@ -36,7 +36,7 @@ pub struct JournalEntry {
     pub message: Option<Message>,
     /// The degree to which the message was erased.
     pub erased: Option<Degree>,
-    /// The result of [`Self::settings_of`].
+    /// The result of [`Self::settings_of`], or the content of a `key-name` entry.
     pub(crate) settings: Option<Bytes>,
     /// Whether its commit is damaged, so that it may not be the real entry.
     is_lost: bool,
@@ -252,7 +252,8 @@ impl JournalCheck {
             let (entry, begin) = (piece.entry, piece.begin);
             let mut fault = |what| self.faults.push(JournalFault::new(index, what));
             let mut reported = JournalEntry::unread(index, piece);
-            reported.settings = JournalEntry::settings_of(piece);
+            reported.settings = JournalEntry::settings_of(piece)
+                .or_else(|| entry.is_key_name().then(|| piece.hidden.content(&entry.seal))?);
             decoded.fault.take().into_iter().for_each(&mut fault);
             if entry.is_of_message() && Some(begin) < state.first {
                 // It began before the period.
@@ -301,6 +302,16 @@ impl JournalCheck {
                 state.expired.note(expiry);
             } else if entry.entry_type == EntryType::CHANGES && !piece.hidden.keys.has_content() {
                 state.expired.emptied(index);
+            } else if let Some(degree) =
+                destroyed(&piece.hidden.keys).filter(|_| entry.is_key_name())
+            {
+                // [CLU-51]
+                if piece.hidden == Hidden::EMPTIED {
+                    state.expired.emptied(index);
+                    self.erased += 1;
+                } else {
+                    state.erased.insert(entry.seal, (index, degree));
+                }
             } else if !is_readable(piece) {
                 fault(JournalFaultKind::Note);
             } else if let Some(degree) = Degree::of(entry.entry_type)
@@ -347,7 +358,7 @@ impl JournalCheck {
         while let Some(item) = reader.next_item()? {
             for piece in item.into_commit().iter().flat_map(|it| &it.pieces) {
                 let ends = piece.entry.is_of_message() && piece.entry.ends_message();
-                if ends && left.remove(&piece.entry.seal).is_some() {
+                if (ends || piece.entry.is_key_name()) && left.remove(&piece.entry.seal).is_some() {
                     self.pending += 1;
                 }
             }
