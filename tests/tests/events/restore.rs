@@ -1,7 +1,8 @@
 //! Followers of a node that is restored from a backup.
 
-use std::fs;
 use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
 
 use cmtp_client::{Beginning, Events, EventsError, State};
 use cmtp_codec::Fqmn;
@@ -141,6 +142,8 @@ fn a_restore_reuses_no_number() {
             "{numbers:?} {used:?}"
         );
         used.push(numbers);
+        // [LOG-19] A new log's number is the time in seconds, so the next restore needs a later one.
+        thread::sleep(Duration::from_secs(1));
     }
     let [event, ..] = used.pop().unwrap();
     assert_eq!(number("pub ~orders newer"), event + 1);
