@@ -21,6 +21,8 @@ pub(super) struct RemovedUsers(Mutex<Cached>);
 struct Cached {
     /// The end of the last request, even if it has failed.
     requested: Option<Instant>,
+    /// Whether that request has failed.
+    is_stale: bool,
     digest: String,
     /// The users' keys as DIDs, once the node has responded.
     keys: Option<HashSet<String>>,
@@ -53,7 +55,7 @@ impl RemovedUsers {
     pub(super) async fn may_have_any(&self, channel: &Channel) -> bool {
         for age in [AGE_MAX, Duration::ZERO] {
             let cached = self.newer_than(channel, age).await;
-            if !cached.keys.as_ref().is_some_and(HashSet::is_empty) {
+            if cached.is_stale || !cached.keys.as_ref().is_some_and(HashSet::is_empty) {
                 return true;
             }
         }
@@ -73,6 +75,7 @@ impl RemovedUsers {
         }
         let words = ["removed", cached.digest.as_str()];
         let result = timeout(TIMEOUT, Box::pin(list::<Body>(channel, &words))).await;
+        cached.is_stale = !matches!(result, Ok(Ok(_)));
         if let Ok(Ok(Body { digest, removed })) = result {
             cached.keys = Some(removed.or_else(|| cached.keys.take()).unwrap_or_default());
             cached.digest = digest;
