@@ -23,6 +23,8 @@ pub(crate) use crate::body_text::coding::pieces::PieceDecoder;
 pub(crate) use crate::body_text::embedded::{
     any_embedded, has_unread_layer, without_escapes, without_markup,
 };
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use crate::body_text::escapes::json_escape;
 pub(crate) use crate::body_text::escapes::{Plus, any_reading, unescaped};
 pub(crate) use crate::body_text::events::{EVENT_MAX, Joiner};
 use crate::body_text::events::{Events, Guess};

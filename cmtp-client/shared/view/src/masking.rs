@@ -12,7 +12,7 @@ use cmtp_spec::{FieldIndex, Status, Step, binding};
 use crate::body_text::{BodyText, LayerFormat, PieceDecoder, unescaped, without_coding};
 use crate::conversation::{Payloads, SearchGap, Side};
 use crate::credential_text::credential_texts;
-use crate::secret_fields::Scanner;
+use crate::secret_fields::{Scanner, Source};
 
 /// A search for secrets in the layers of one message, in their order.
 #[derive(Clone, Debug, Default)]
@@ -149,7 +149,7 @@ impl Masker {
             let text = if side.has_secret && Masked::is_digest(name) {
                 (name != binding::INPUT_TOTAL).then(|| vec![b'*'; field.value.len()])
             } else {
-                let places = Scanner::field(&field.value, echoes);
+                let places = Scanner::new(Source::Field).whole(&field.value, echoes);
                 if places.is_empty() || !Masked::may_cover(field) {
                     continue;
                 }
@@ -251,6 +251,9 @@ impl Masker {
             Step::SERVE => &mut self.response,
             _ => return,
         };
+        if layer.status.0 >= 400 {
+            side.scanner = Scanner::new(Source::Error);
+        }
         let coding = is_coded(layer).then(|| LayerFormat::of(layer).content_encoding).flatten();
         side.coded =
             coding.map(|coding| Coded { coding, head: Bytes::new(), length: 0, stream: None });
@@ -294,7 +297,7 @@ impl Direction {
         if let Some(coded) = &mut self.coded {
             let found = match is_piece {
                 true => coded.push(data, echoes),
-                false => coded.begin(data, echoes, values),
+                false => coded.begin(data, &self.scanner, echoes, values),
             };
             if let Some(found) = found {
                 return found;
@@ -323,6 +326,7 @@ impl Coded {
     fn begin(
         &mut self,
         body: &Bytes,
+        scanner: &Scanner,
         echoes: &[Vec<u8>],
         values: &mut Vec<Vec<u8>>,
     ) -> Option<Found> {
@@ -332,7 +336,7 @@ impl Coded {
         if decoded.len() >= BodyText::MAX {
             return Some(Found::NoText);
         }
-        Some(match Scanner::whole(&decoded, echoes) {
+        Some(match scanner.whole(&decoded, echoes) {
             places if places.is_empty() => Found::Nothing,
             places => Found::Decoded(with_stars(&decoded, places, values)),
         })
@@ -498,6 +502,19 @@ mod tests {
             let response = layer(Step::SERVE, format!("bad: {repeated}!").as_bytes());
             let text = masker.parts(&response, true).pop().and_then(|it| it.text);
             assert_eq!(text.unwrap(), format!("bad: {}!", "*".repeat(repeated.len())), "{request}");
+        }
+    }
+
+    #[test]
+    fn only_an_error_lists_complaints_under_the_name_of_a_secret() {
+        // [WHD-6]
+        let body = br#"{"password":["a few words"]}"#;
+        for (step, status, is_masked) in
+            [(Step::ORIGIN, 0, true), (Step::SERVE, 200, true), (Step::SERVE, 422, false)]
+        {
+            let mut layer = layer(step, body);
+            layer.status = Status(status);
+            assert_eq!(has_secret(&layer), is_masked, "{status}");
         }
     }
 

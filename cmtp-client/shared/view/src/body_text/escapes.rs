@@ -107,7 +107,7 @@ fn without_json_escapes(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the character and the length of the escape at the start (RFC 8259 section 7).
-fn json_escape(bytes: &[u8]) -> Option<(char, usize)> {
+pub(crate) fn json_escape(bytes: &[u8]) -> Option<(char, usize)> {
     let character = match bytes.get(1)? {
         byte @ (b'"' | b'\\' | b'/') => char::from(*byte),
         b'b' => '\u{8}',

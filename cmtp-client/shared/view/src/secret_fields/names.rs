@@ -13,7 +13,7 @@ pub(super) enum Hint {
     Claims(usize),
 }
 
-/// The place of one of [`NAMES`], with a digit that follows it.
+/// The place of one of [`NAMES`], with a digit that follows it, or the end of a URL's scheme.
 #[derive(Clone, Copy)]
 pub(super) struct Name {
     pub(super) start: usize,
@@ -34,6 +34,21 @@ pub(super) enum Rule {
     Key,
     /// In a form or a query.
     Form,
+    /// If the URL has a user and a password.
+    Url,
+}
+
+/// The hints of a text, in their order.
+///
+/// Every body passes here, so a vectorized search skips the words that have no stem. That search knows one case,
+/// and so reads a folded copy.
+pub(super) struct Hints<'a> {
+    bytes: &'a [u8],
+    /// The place from which it searches.
+    from: usize,
+    /// The part of `bytes` that `folded` has.
+    window: Range<usize>,
+    folded: [u8; WINDOW],
 }
 
 /// A search for the stems, and the names that have each stem.
@@ -49,24 +64,64 @@ struct SplitName {
     rule: Rule,
 }
 
-/// Returns the next hint whose stem is at `from` or later, and moves `from` past that stem.
-///
-/// Every body passes here, so a vectorized search skips the words that have no stem.
-pub(super) fn next_hint(bytes: &[u8], from: &mut usize) -> Option<Hint> {
-    let search = &*SEARCH;
-    loop {
-        let stem = search.stems.find(Input::new(bytes).range(*from..))?;
-        *from = stem.end();
-        let Some(names) = search.names.get(stem.pattern().as_usize() / SPELLINGS) else {
-            let start = match bytes[stem.start()] {
-                b'.' => return Some(Hint::Claims(stem.start() + 1)),
-                first => stem.start() + usize::from(first == b'"'),
+impl<'a> Hints<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, from: 0, window: 0..0, folded: [0; WINDOW] }
+    }
+
+    /// Skips the bytes before `end`.
+    pub(super) fn skip_to(&mut self, end: usize) {
+        self.from = self.from.max(end);
+    }
+
+    /// Returns the number and the place of the next of [`STEMS`] and [`MARKS`].
+    fn next_stem(&mut self, stems: &AhoCorasick) -> Option<(usize, Range<usize>)> {
+        loop {
+            let Range { start, end } = self.window;
+            if self.from < end {
+                let input = Input::new(&self.folded[..end - start]).range(self.from - start..);
+                if let Some(stem) = stems.find(input) {
+                    self.from = start + stem.end();
+                    return Some((stem.pattern().as_usize(), start + stem.start()..self.from));
+                }
+            }
+            if end == self.bytes.len() {
+                return None;
+            }
+            self.skip_to(end.saturating_sub(STEM_MAX));
+            self.window = self.from..self.bytes.len().min(self.from + WINDOW);
+            for (folded, byte) in self.folded.iter_mut().zip(&self.bytes[self.window.clone()]) {
+                *folded = fold(*byte);
+            }
+        }
+    }
+}
+
+impl Iterator for Hints<'_> {
+    type Item = Hint;
+
+    fn next(&mut self) -> Option<Hint> {
+        let search = &*SEARCH;
+        let bytes = self.bytes;
+        loop {
+            let (number, stem) = self.next_stem(&search.stems)?;
+            if let Some(names) = search.names.get(number) {
+                match names.iter().find_map(|it| it.around(bytes, stem.clone())) {
+                    Some(name) => return Some(Hint::Name(name)),
+                    None => continue,
+                }
+            }
+            let (start, rule) = match bytes[stem.start] {
+                b'.' if bytes[stem.clone()] == *CLAIMS.as_bytes() => {
+                    return Some(Hint::Claims(stem.start + 1));
+                }
+                b'"' => (stem.start + 1, Rule::Code),
+                b'c' | b'C' => (stem.start, Rule::Code),
+                b':' | b'%' => (stem.start, Rule::Url),
+                _ => continue,
             };
-            *from = start + CODE.len();
-            return Some(Hint::Name(Name { start, end: *from, rule: Rule::Code }));
-        };
-        if let Some(name) = names.iter().find_map(|it| it.around(bytes, stem.range())) {
-            return Some(Hint::Name(name));
+            let end = if rule == Rule::Code { start + CODE.len() } else { start };
+            return Some(Hint::Name(Name { start, end, rule }));
         }
     }
 }
@@ -77,6 +132,7 @@ impl SplitName {
         let before = bytes[..stem.start].iter().rev();
         let start = stem.start - matched(self.before.iter().rev(), before)?;
         let mut end = stem.end + matched(self.after.iter(), bytes[stem.end..].iter())?;
+        // Names such as `sort_key` are common, and this is the cheapest place to pass them over.
         if self.rule != Rule::Ending && bytes[..start].ends_with(b"_") {
             return None;
         }
@@ -98,7 +154,7 @@ fn matched<'a>(
         match (letter, next?) {
             (b'_', b'_' | b'-') => {}
             (b'_', _) => continue,
-            (_, byte) if byte | 0x20 == *letter => {}
+            (_, byte) if fold(*byte) == *letter => {}
             _ => return None,
         }
         length += 1;
@@ -107,12 +163,14 @@ fn matched<'a>(
     Some(length)
 }
 
+/// Returns a letter in lower case. It merges other bytes too.
+fn fold(byte: u8) -> u8 {
+    byte | 0x20
+}
+
 #[expect(clippy::expect_used, reason = "only billions of patterns fail")]
 static SEARCH: LazyLock<Search> = LazyLock::new(|| {
-    let spellings = |stem: &str| -> [String; SPELLINGS] {
-        [stem.to_owned(), stem.to_uppercase(), stem[..1].to_uppercase() + &stem[1..]]
-    };
-    let patterns = STEMS.into_iter().flat_map(spellings).chain(MARKS.map(str::to_owned));
+    let patterns = STEMS.into_iter().chain(MARKS).map(|it| Vec::from_iter(it.bytes().map(fold)));
     let stems = AhoCorasick::builder().match_kind(MatchKind::LeftmostFirst).build(patterns);
     let names = STEMS.map(|stem| {
         let split = |(name, rule): (&'static str, Rule)| {
@@ -155,11 +213,17 @@ pub(super) const NAMES: [(&str, Rule); 28] = [
     ("secret_id", Rule::Random),
     ("token", Rule::Random),
 ];
-/// Each name has one of these. The vectorized search is fastest for up to 32 patterns.
+/// Each name has one of these.
 const STEMS: [&str; 8] = ["device", "key", "pass", "pwd", "rifier", "rtion", "secret", "token"];
 /// OAuth's parameter. It would be a slow stem, because names such as `zip_code` are common.
 const CODE: &str = "code";
-/// The claims of a JWT, which follow a dot and begin with `{"` in base64, and [`CODE`] in JSON or a form.
-const MARKS: [&str; 4] = [".eyJ", "\"code", "code=", "code%"];
-/// A stem is in lower case, in upper case or capitalized.
-const SPELLINGS: usize = 3;
+/// The claims of a JWT follow a dot, and begin with `{"` in base64.
+const CLAIMS: &str = ".eyJ";
+/// [`CLAIMS`], [`CODE`] in JSON or a form, and the end of a URL's scheme. Their order decides which
+/// patterns the search tests together, and so changes its cost by up to a third.
+const MARKS: [&str; 10] =
+    [CLAIMS, "\"code", "code=", "code%", "code&", "://", r":\/", "%3A%2F", "%253A%252F", r"code\"];
+/// Bytes of the longest of [`STEMS`] and [`MARKS`].
+const STEM_MAX: usize = 10;
+/// Bytes that are folded at once, on the stack.
+const WINDOW: usize = 1024;

@@ -1,6 +1,9 @@
 //! [WHD-6] The notations in which a value follows a name.
 
+use std::ops::Range;
+
 use memchr::{memchr, memmem};
+use percent_encoding::percent_decode;
 
 use crate::body_text::HEADERS_END;
 use crate::secret_fields::names::{Name, Rule};
@@ -31,23 +34,19 @@ pub(super) enum Notation {
 pub(super) enum Value {
     /// The content of a string with this quote.
     Quoted(u8),
-    /// The content of a JSON string within another.
-    Nested,
-    /// The content of a percent-encoded JSON string.
-    EncodedString,
-    /// A value of a percent-encoded query.
-    EncodedParameter,
     /// A field of `multipart/form-data`.
     Part,
     /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
     Parameter,
+    /// Such a value within another text, as in a URL or a connection string.
+    Embedded,
     /// The text of an XML element.
     Text,
     /// The start of such a text, whose end tag has not arrived and may never do so.
     CutText,
     /// The content of a CDATA section.
     Section,
-    /// Any other. It ends at a character that could separate it from the next field.
+    /// A number or a JWT, whose signature may be masked already.
     Word,
 }
 
@@ -86,7 +85,7 @@ impl Member {
             return None;
         }
         let (_, rest) = quoted(&bytes[end..])?;
-        let (value, rest) = quoted(skip_spaces(strip_encoded(skip_spaces(rest), b',')?))?;
+        let (value, rest) = quoted(skip_spaces(skip_spaces(rest).strip_prefix(b",")?))?;
         Some(Self { value, start: bytes.len() - rest.len(), ..*self })
     }
 }
@@ -101,29 +100,26 @@ impl Value {
     fn closer(self, text: &[u8]) -> Option<usize> {
         let (&last, before) = text.split_last()?;
         match self {
-            Self::Quoted(quote) if last == quote => {
-                escapes(before, b"\\").is_multiple_of(2).then_some(1)
+            Self::Quoted(quote) if last == quote && !before.ends_with(b"\\") => Some(1),
+            // An outer layer may have doubled the backslash that escapes a quote, so punctuation must follow.
+            Self::Quoted(quote) if ends_quoted(before, quote) && !last.is_ascii_alphanumeric() => {
+                Some(2)
             }
-            // A quote within the value is escaped twice, as `\\\"`.
-            Self::Nested if last == b'"' => match escapes(before, b"\\") {
-                0 => Some(1),
-                count => (count % 4 != 3).then_some(2),
-            },
-            // An apostrophe may be prose within a JSON string.
-            Self::Quoted(b'\'') if matches!(text, [.., b'"', b',' | b'}']) => Some(2),
-            Self::Quoted(_) | Self::Nested => (last == b'\n').then_some(1),
-            Self::EncodedString => match text.strip_suffix(b"%22") {
-                Some(before) => escapes(before, b"%5C").is_multiple_of(2).then_some(3),
-                None => matches!(last, b'&' | b'"' | b'\n').then_some(1),
-            },
-            Self::EncodedParameter if text.ends_with(b"%26") => Some(3),
+            // An apostrophe or a tag may be prose within a JSON string.
+            Self::Quoted(b'\'') | Self::CutText if matches!(text, [.., b'"', b',' | b'}']) => {
+                Some(2)
+            }
+            Self::Quoted(_) => (last == b'\n').then_some(1),
             Self::Part => text.ends_with(b"\r\n--").then_some(4),
             Self::Parameter => matches!(last, b'&' | b'\r' | b'\n').then_some(1),
+            Self::Embedded => {
+                (last.is_ascii_whitespace() || b"&;\"<>\\".contains(&last)).then_some(1)
+            }
             Self::Text => (last == b'<').then_some(1),
-            Self::CutText => matches!(last, b'<' | b'"' | b'\n').then_some(1),
+            Self::CutText => matches!(last, b'<' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
-            Self::EncodedParameter | Self::Word => {
-                (!last.is_ascii_alphanumeric() && !IN_WORD.contains(&last)).then_some(1)
+            Self::Word => {
+                (!last.is_ascii_alphanumeric() && !b"-._+/=*".contains(&last)).then_some(1)
             }
         }
     }
@@ -133,25 +129,27 @@ impl Context<'_> {
     /// Reads `"name": "`, with any kind of quote, or `"name":` before a number.
     fn in_json(self) -> Option<Member> {
         let (_, rest) = quoted(self.after)?;
-        let rest = skip_spaces(strip_encoded(skip_spaces(rest), b':')?);
-        let quote = |before: &[u8]| matches!(before, [.., b'"' | b'\''] | [.., b'%', b'2', b'2']);
+        let rest = skip_spaces(skip_spaces(rest).strip_prefix(b":")?);
+        let quote = |before: &[u8]| matches!(before, [.., b'"' | b'\'']);
         match rest.first()? {
             b'0'..=b'9' => self.member(Notation::Json, quote, (Value::Word, rest)),
             _ => self.strings(Notation::Json, quote, rest),
         }
     }
 
-    /// Reads `name=`, `user[name]=` or `name[]=`, also in a percent-encoded query.
+    /// Reads `name=`, `user[name]=` or `name[]=`. A form may encode those brackets.
     fn in_form(self, parameter: Value) -> Option<Member> {
         let rest = strip_encoded(self.after, b']').unwrap_or(self.after);
         let rest = strip_encoded(rest, b'[').and_then(|it| strip_encoded(it, b']')).unwrap_or(rest);
-        let is_indexed = |before: &[u8]| ends_with_encoded(before, b'[');
-        if let Some(rest) = rest.strip_prefix(b"=") {
-            let is_start = |before: &[u8]| starts_parameter(before) || is_indexed(before);
-            return self.member(Notation::Form, is_start, (parameter, rest));
+        let rest = rest.strip_prefix(b"=")?;
+        if parameter == Value::Embedded && quoted(rest).is_some() {
+            return None;
         }
-        let rest = strip_encoded(rest, b'=')?;
-        self.member(Notation::Form, starts_encoded_parameter, (Value::EncodedParameter, rest))
+        let is_start = |before: &[u8]| match before {
+            [] | [.., b'%', b'5', b'B' | b'b'] => true,
+            [.., last] => b"&?#;[=\"'\n".contains(last),
+        };
+        self.member(Notation::Form, is_start, (parameter, rest))
     }
 
     /// Reads the head of a field of `multipart/form-data`.
@@ -198,16 +196,16 @@ impl Context<'_> {
 
     /// Reads `name: "` or `name = "`, as in GraphQL, TOML and XML's attributes.
     fn in_assignment(self) -> Option<Member> {
-        let rest = skip_spaces(self.after);
-        let rest = skip_spaces(strip_encoded(rest, b':').or_else(|| rest.strip_prefix(b"="))?);
+        let (sign, rest) =
+            skip_spaces(self.after).split_first().filter(|it| b":=".contains(it.0))?;
+        let rest = skip_spaces(rest);
         // In `"Your password: ",` the quote closes a string.
         let may_close = quoted(rest)
             .is_some_and(|(_, value)| value.first().is_none_or(|it| b",;)]}> \r\n".contains(it)));
         let is_start = |before: &[u8]| match before {
-            [.., b'"' | b'\''] => !may_close,
-            [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close,
-            [] | [.., b'\t' | b'\n' | b'+'] | [.., b'\\', b'n' | b't'] => true,
-            _ => b" ({,:".iter().any(|it| ends_with_encoded(before, *it)),
+            [.., b'"' | b'\'' | b';' | b'&' | b'?'] => !may_close,
+            [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close || *sign == b'=',
+            _ => before.last().is_none_or(|it| b" \t\n+({,:".contains(it)),
         };
         self.strings(Notation::Other, is_start, rest)
     }
@@ -220,9 +218,8 @@ impl Context<'_> {
         rest: &[u8],
     ) -> Option<Member> {
         // GraphQL's block string has three quotes.
-        let block = [&b"\"\"\""[..], b"\\\"\\\"\\\""].into_iter().find(|it| rest.starts_with(it));
-        let rest = &rest[block.map_or(0, |it| it.len() / 3 * 2)..];
-        match strip_encoded(rest, b'[') {
+        let rest = if rest.starts_with(b"\"\"\"") { &rest[2..] } else { rest };
+        match rest.strip_prefix(b"[") {
             Some(list) => self.member(Notation::List, is_start, quoted(skip_spaces(list))?),
             None => self.member(notation, is_start, quoted(rest)?),
         }
@@ -246,23 +243,25 @@ impl Context<'_> {
     }
 }
 
-/// Returns whether a query in `bytes` has the parameter `name`.
-pub(super) fn has_parameter(bytes: &[u8], name: &str) -> bool {
-    memmem::find_iter(bytes, name).any(|at| {
-        let before = &bytes[..at];
-        strip_encoded(&bytes[at + name.len()..], b'=').is_some()
-            && (starts_parameter(before) || starts_encoded_parameter(before))
-    })
+/// Returns whether a query in `bytes` has the parameter that begins with `start`.
+pub(super) fn has_parameter(bytes: &[u8], start: &str) -> bool {
+    let ends_word = |it: &u8| it.is_ascii_alphabetic() || *it == b'_';
+    memmem::find_iter(bytes, start).any(|at| !bytes[..at].last().is_some_and(ends_word))
 }
 
-/// Returns whether a parameter may follow `before`. A `;` ends `&amp;` and the parts of a connection string, and
-/// Go's JSON escapes the `&`.
-fn starts_parameter(before: &[u8]) -> bool {
-    before.last().is_none_or(|it| b"&?#;".contains(it)) || before.ends_with(b"\\u0026")
-}
-
-fn starts_encoded_parameter(before: &[u8]) -> bool {
-    b"?&#=".iter().any(|it| ends_with_encoded(before, *it))
+/// Returns the place of the password in a URL whose authority begins at `start` (RFC 3986 section 3.2).
+pub(super) fn url_password(bytes: &[u8], start: usize, may_be_cut: bool) -> Option<Range<usize>> {
+    let ends = |it: &u8| it.is_ascii_whitespace() || matches!(it, b'/' | b'"' | b'<' | b'>');
+    let authority = bytes[start..].split(ends).next()?;
+    let is_cut = may_be_cut && start + authority.len() == bytes.len();
+    let user = &authority[..memchr(b':', authority)?];
+    let rest = &authority[user.len() + 1..];
+    let length = if is_cut { rest.len() } else { rest.iter().rposition(|it| *it == b'@')? };
+    // In `http://shop:80,ann@example.com` and `http://shop?to=a:b@c` the host has ended.
+    let port = rest.iter().take_while(|it| it.is_ascii_digit()).count();
+    let has_port = port > 0 && rest.get(port).is_some_and(|it| b",;&|')?#\\".contains(it));
+    let start = start + user.len() + 1;
+    (!has_port && !user.iter().any(|it| b"?#[,\\".contains(it))).then_some(start..start + length)
 }
 
 /// Returns how many bytes at the end of `before` may belong to a name.
@@ -271,54 +270,35 @@ fn prefix_length(before: &[u8]) -> usize {
     before.iter().rev().take(PREFIX_MAX).take_while(is_in_name).count()
 }
 
+/// Returns whether `text` ends with `quote` after one or more pairs of backslashes.
+fn ends_quoted(text: &[u8], quote: u8) -> bool {
+    let Some(before) = text.strip_suffix(&[quote]) else { return false };
+    let backslashes = before.iter().rev().take_while(|it| **it == b'\\').count();
+    backslashes > 0 && backslashes.is_multiple_of(2)
+}
+
 /// Splits off a quote.
 fn quoted(bytes: &[u8]) -> Option<(Value, &[u8])> {
     match bytes {
         [quote @ (b'"' | b'\''), rest @ ..] => Some((Value::Quoted(*quote), rest)),
-        [b'\\', b'"', rest @ ..] => Some((Value::Nested, rest)),
-        [b'%', b'2', b'2', rest @ ..] => Some((Value::EncodedString, rest)),
         _ => None,
     }
 }
 
-fn skip_spaces(mut bytes: &[u8]) -> &[u8] {
-    loop {
-        bytes = match bytes {
-            [b' ' | b'\t' | b'\r' | b'\n' | b'+', rest @ ..]
-            | [b'\\', b't' | b'r' | b'n', rest @ ..]
-            | [b'%', b'2', b'0', rest @ ..]
-            | [b'%', b'0', b'9' | b'A' | b'D', rest @ ..] => rest,
-            _ => return bytes,
-        };
-    }
+/// A form has `+` for a space.
+fn skip_spaces(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.iter().take_while(|it| it.is_ascii_whitespace() || **it == b'+').count()..]
 }
 
 /// Returns the bytes after `byte`, which may be percent-encoded.
 fn strip_encoded(bytes: &[u8], byte: u8) -> Option<&[u8]> {
     match bytes {
         [first, rest @ ..] if *first == byte => Some(rest),
-        [b'%', high, low, rest @ ..] if are_digits_of([*high, *low], byte) => Some(rest),
+        [b'%', _, _, rest @ ..] if percent_decode(&bytes[..3]).eq([byte]) => Some(rest),
         _ => None,
     }
 }
 
-fn ends_with_encoded(bytes: &[u8], byte: u8) -> bool {
-    matches!(bytes, [.., b'%', high, low] if are_digits_of([*high, *low], byte))
-        || bytes.last() == Some(&byte)
-}
-
-fn are_digits_of(digits: [u8; 2], byte: u8) -> bool {
-    let expected = [byte >> 4, byte & 0xf].map(|it| Some(u32::from(it)));
-    digits.map(|it| char::from(it).to_digit(16)) == expected
-}
-
-/// Returns how often `escape` is repeated at the end of `before`.
-fn escapes(before: &[u8], escape: &[u8]) -> usize {
-    before.rchunks(escape.len()).take_while(|it| it.eq_ignore_ascii_case(escape)).count()
-}
-
-/// The characters of a token, or of an encoded password, besides letters and digits.
-const IN_WORD: &[u8] = b"-._~+/=%*!@$'()";
 /// Bytes of a name's prefix.
 const PREFIX_MAX: usize = 64;
 /// Bytes of attributes or headers. WS-Security's `Password` may have a type and a namespace of about 115 each.

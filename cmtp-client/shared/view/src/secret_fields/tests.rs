@@ -1,0 +1,348 @@
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+
+use super::names::NAMES;
+use super::*;
+
+const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
+
+fn with_mask(pieces: &[&[u8]]) -> String {
+    let mut scanner = Scanner::default();
+    let mut text = Vec::new();
+    for piece in pieces {
+        let mut masked = piece.to_vec();
+        for place in scanner.push(piece, &[], pieces.len() > 1) {
+            masked[place].fill(b'*');
+        }
+        text.extend(masked);
+    }
+    String::from_utf8_lossy(&text).into()
+}
+
+/// Returns a text whose secrets are between `«` and `»` without those marks, and the same with stars.
+fn unmarked(marked: &str) -> [String; 2] {
+    let parts = || marked.split(['«', '»']).zip([false, true].into_iter().cycle());
+    let stars = parts().map(|(part, is_secret)| match is_secret {
+        true => "*".repeat(part.len()),
+        false => part.to_owned(),
+    });
+    [parts().map(|it| it.0).collect(), stars.collect()]
+}
+
+/// Checks a text with marked secrets, whole and at every cut.
+fn assert_masked(marked: &str) {
+    let [text, expected] = unmarked(marked);
+    assert_eq!(with_mask(&[text.as_bytes()]), expected);
+    // A search masks the journal's text again.
+    assert_eq!(with_mask(&[expected.as_bytes()]), expected);
+    for cut in 0..text.len() {
+        let (start, end) = text.as_bytes().split_at(cut);
+        let shown = with_mask(&[start, end]);
+        for (at, (byte, expected)) in shown.bytes().zip(expected.bytes()).enumerate() {
+            // Only the next piece shows whether the punctuation at a cut is a part of the value.
+            let is_undecided = (at..=at + r"\u000d\u000a-".len()).contains(&cut);
+            assert!(byte == expected || byte == b'*' && is_undecided, "{text}\n{shown}\n{cut}");
+        }
+    }
+}
+
+/// Only a long text gets the vectorized search.
+fn paddings() -> [String; 2] {
+    [String::new(), "\n".repeat(64)]
+}
+
+#[test]
+fn a_value_is_masked_in_every_usual_notation_and_at_every_cut() {
+    // [WHD-6]
+    let long = format!(r#"{{"pwd":"{}","n":1}}"#, "a".repeat(300));
+    for (text, expected) in [
+        (r#"{"data":{"accessToken":"abc"}}"#, r#"{"data":{"accessToken":"***"}}"#),
+        (r#"{"pwd": 4711,"n":1}"#, r#"{"pwd": ****,"n":1}"#),
+        (r#"{"Password":"cu"#, r#"{"Password":"**"#),
+        ("password=a%26b&user=c&client-secret=d", "password=*****&user=c&client-secret=*"),
+        ("user=a b&password=c d#é,\"&n=1", "user=a b&password=********&n=1"),
+        ("pwd=a b\nuser=c", "pwd=***\nuser=c"),
+        (r#"{"url":"/a?pwd=b","n":1}"#, r#"{"url":"/a?pwd=*","n":1}"#),
+        ("/a?access_token=x=y", "/a?access_token=***"),
+        ("user[password]=a&user%5Bpassword%5D=b", "user[password]=*&user%5Bpassword%5D=*"),
+        ("password1=a&new_password2=b&pass=c", "password1=*&new_password2=*&pass=*"),
+        (r#"{"adminPassword":"admin","n":1}"#, r#"{"adminPassword":"*****","n":1}"#),
+        ("ctl00%24txtPassword=a&b$pwd=c", "ctl00%24txtPassword=*&b$pwd=*"),
+        (r#"<a href="/a?b=1&amp;pwd=c">"#, r#"<a href="/a?b=1&amp;pwd=*">"#),
+        (r#"{"url":"/a?b=1\u0026pwd=c"}"#, r#"{"url":"/a?b=1\u0026pwd=*"}"#),
+        ("j_password=a&user.oldpwd=b", "j_password=*&user.oldpwd=*"),
+        (r#"{"token":"9944b09199c62bcf9418"}"#, r#"{"token":"********************"}"#),
+        (&long, &long.replace('a', "*")),
+    ] {
+        for padding in paddings() {
+            let text = format!("{text}{padding}");
+            let expected = format!("{expected}{padding}");
+            assert_eq!(with_mask(&[text.as_bytes()]), expected);
+            for cut in 0..text.len() {
+                let (start, end) = text.as_bytes().split_at(cut);
+                assert_eq!(with_mask(&[start, end]), expected, "{cut}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_value_is_masked_in_other_notations_and_at_every_cut() {
+    // [WHD-6]
+    for marked in [
+        "next=%2Fin%3Fuser%3Da%26password%3D«b%2521»%26n%3D1&m=2",
+        "https://app.example/?back=https%3a%2f%2fa%3faccess_token%3d«b»&n=1",
+        "data=%7B%22user%22%3A+%22a%22%2C+%22password%22%3A+%22«b%5C%22c%5C%5C»%22%7D",
+        "data={%22adminPwd%22:%22«b»%22,%22n%22:1}",
+        "query=mutation%7Bin(password%3A%20%22«b»%22)%7D",
+        r#"{"password": ["«a»", "«b»"], "user": ["c"]}"#,
+        r#"{"a":"{\"api_key\":[\"«a»\",\"«b»\"],\"n\":1}"}"#,
+        "{'user': 'a', 'password': '«b\"\\'c»', 'n': 1}",
+        "<login><user>a</user><password>«b &amp; c»</password></login>",
+        "<SecretAccessKey>«a/b»</SecretAccessKey>\n<ns1:SessionToken>\n «c»</ns1:SessionToken>",
+        "<pwd><![CDATA[«a<b]»]]></pwd>",
+        r#"<wsse:Password Type="http://docs.oasis-open.org/wss/2004/01/oasis-200401-wss-username-token-profile-1.0#PasswordText">«a»</wsse:Password>"#,
+        r#"<login user="a" password="«b c»" dbPassword='«d»'/>"#,
+        r#"mutation { login(user: "a", password: "«b c»") { token } }"#,
+        r#"{"query":"mutation {\n login(input: {user: \"a\"\npassword:\"«b»\"}) { id } }"}"#,
+        r#"{ login(user: $user password: "«b»" role: ADMIN pwd:"«c»"api_key:"""«d»""") }"#,
+        r#"{"note":"the password = '«ask at the desk»","name":"O'Neil"}"#,
+        r#"{"a":"{\"pwd\": [\n  \"«a»\"\n]}"}"#,
+        "<a:Password\n Type=\"b\" a:pwd=\"«c»\">«d»</a:Password>",
+        "a; name=\"pwd\"\r\n\r\n«a b»\r\n--B",
+        "a; name=\"u[pwd]\"\r\nContent-Length: 1\r\n\r\n«a»\r\n--B",
+        "a; name=private_key\r\n\r\n«-----BEGIN\r\nb\n-----END»\r\n--B",
+        "password[]=«a»&pwd%5B%5D=«b»&X-Amz-Security-Token=«c»",
+        r#"{"to":"Server=a;Password=«b»;User=c"}"#,
+        "next=%2Fback%3Fstate%3D1%26code%3D«SplxlOBeZQQYbYS6WxSbIA»",
+        r#"{"text":"{\"pwd\":\"«b, c»\",\"n\":1}"}"#,
+        r#"{"body":"password=«a,b#é»&n=1"}"#,
+        r#"{"to":"Server=a;Password=«p\u00e4ss»;User=c"}"#,
+        r#"<add to='Server=a;Password="«b;c»";User=c'/>"#,
+        r#"{"env":"HOST=a b\nDB_PASSWORD=«c»\nPORT=1"}"#,
+        r#"{"to":"\/back?n=1\u0026state=1\u0026code=«SplxlOBeZQQYbYS6WxSbIA»"}"#,
+        "<data>&lt;password>«a&amp;lt;b»&lt;/password></data>",
+        "<login user=\"a\" password=\"«,b»\"/>",
+        r#"{"password":["«correct horse battery»"]}"#,
+        r#"{"url":"redis:\/\/:«b»@\/0"}"#,
+        r#"{"user":"a","password" : "«b&\"é\\»","n":1}"#,
+        "[database]\nuser = \"a\"\npassword = \"«b»\"\n",
+    ] {
+        assert_masked(marked);
+    }
+}
+
+#[test]
+fn a_value_is_masked_within_any_layers_of_escaping() {
+    // [WHD-6]
+    let escapers: [fn(char) -> Option<String>; 5] = [
+        |it| "\"\\\r\n".contains(it).then(|| it.escape_default().to_string()),
+        |it| "\"\\\r\n<>&'".contains(it).then(|| format!("\\u{:04x}", u32::from(it))),
+        |it| {
+            (!it.is_ascii_alphanumeric() && !"-_.".contains(it))
+                .then(|| format!("%{:02X}", it as u8))
+        },
+        |it| "\"<>&".contains(it).then(|| htmlize::escape_attribute(it.to_string()).into()),
+        |it| "\"<>&'".contains(it).then(|| format!("&#{};", u32::from(it))),
+    ];
+    let mut texts = Vec::from(
+        [
+            r#"{"user":"a","adminPassword": "«a\"b %22 &lt;\\»","n":1}"#,
+            r#"{"pwd": ["«a b»", "«c»"], "n": ["d"]}"#,
+            r#"{"grant_type":"authorization_code","code":"«a»","n":1}"#,
+            "/in?user=a&password=«b%26c,d»&n=1",
+            "<a><b:Password Type=\"c\">«d&lt;e \"f»</b:Password><n>1</n></a>",
+            r#"<login user="a" password="«b&quot;c»" n="1"/>"#,
+            r#"{ login(user: "a", password: """«b c»""") { id } }"#,
+            "a; name=\"pwd\"\r\n\r\n«a b»\r\n--B",
+        ]
+        .map(str::to_owned),
+    );
+    for depth in 1..=ESCAPES_MAX {
+        let escaped = |text: &String| {
+            escapers.map(|escape| {
+                let escape = |it: char| it.is_ascii().then(|| escape(it)).flatten();
+                String::from_iter(text.chars().map(|it| escape(it).unwrap_or(it.into())))
+            })
+        };
+        texts = texts.iter().flat_map(escaped).collect();
+        for marked in &texts {
+            if depth == 1 {
+                assert_masked(marked);
+            }
+            let [text, expected] = unmarked(marked);
+            assert_eq!(with_mask(&[text.as_bytes()]), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_password_of_a_url_is_masked() {
+    // [WHD-6]
+    for marked in [
+        r#"{"database":"postgres://app:«s3cr%3Ft»@db:5432/shop","n":1}"#,
+        "amqp://ann@example.com:«1p@ss»@broker",
+        "to=redis%3A%2F%2F%3A«b»%40cache%2F0&n=1",
+        "http://shop:8080/a:b@c http://shop:80,ann@example.com https://[::1]:80 ssh://git@host:22",
+        r#"{"a":"http://shop:80","b":"ann@example.com","c":"https://shop?to=mailto:ann@example.com"}"#,
+    ] {
+        let [text, expected] = unmarked(marked);
+        assert_eq!(with_mask(&[text.as_bytes()]), expected);
+        for cut in 0..text.len() {
+            let (start, end) = text.as_bytes().split_at(cut);
+            let shown = with_mask(&[start, end]);
+            assert!(shown.bytes().zip(expected.bytes()).all(|it| it.0 == b'*' || it.1 != b'*'));
+        }
+    }
+}
+
+#[test]
+fn every_name_is_found_in_any_case() {
+    // [WHD-6]
+    let names = NAMES.iter().filter(|it| it.1 != Rule::Key).map(|it| it.0).chain(["code"]);
+    for (name, padding) in names.flat_map(|name| paddings().map(|it| (name, it))) {
+        // Each window of five letters, and so each stem's start, gets every mix of cases.
+        for capitals in 0..32 {
+            let letters = name.chars().zip((0..5).cycle());
+            let name = String::from_iter(letters.map(|(letter, bit)| match capitals >> bit & 1 {
+                1 => letter.to_ascii_uppercase(),
+                _ => letter,
+            }));
+            let text = format!("grant_type=authorization_code&monkey=1&{name}={LONG}{padding}");
+            assert_eq!(with_mask(&[text.as_bytes()]), text.replace(LONG, &"*".repeat(LONG.len())));
+        }
+    }
+}
+
+#[test]
+fn a_name_is_found_at_any_place_of_a_long_text() {
+    // [WHD-6]
+    for length in 0..2100 {
+        let marked =
+            " ".repeat(length) + r#"{"client_secret":"«a»","u":"b%253A%252F%252F%253A«c»%2540"}"#;
+        let [text, expected] = unmarked(&marked);
+        assert_eq!(with_mask(&[text.as_bytes()]), expected);
+    }
+}
+
+#[test]
+fn the_places_are_within_the_piece_for_any_text() {
+    let words = r#"pwd code token key device_code %de .eyJ \ \" \u0022 \u00 \n % %22 %25 %5C %3A%2F &quot; &amp; &#
+        ; & = : :// :\/ @ " ' [ ] , < > </ <![CDATA[ name= state= é 1234567890123456"#;
+    let words = Vec::from_iter(words.split_whitespace().chain([" ", "\r\n\r\n"]));
+    let texts = (prop::collection::vec(select(words), 24), 1..64_usize);
+    let mut runner = TestRunner::deterministic();
+    for _ in 0..5_000 {
+        let (words, length) = texts.new_tree(&mut runner).unwrap().current();
+        let text = words.concat();
+        let shown = with_mask(&Vec::from_iter(text.as_bytes().chunks(length)));
+        assert!(text.contains('é') || shown.len() == text.len(), "{text}");
+    }
+}
+
+#[test]
+fn the_signature_of_a_jwt_is_masked_under_any_name_and_at_every_cut() {
+    // [WHD-6]
+    for text in
+        [r#"{"access":"JWT","n":1}"#, "id_token=JWT", "<a href=\"/in/JWT\">", "Bearer JWT\n", "JWT"]
+    {
+        let text = text.replace("JWT", &format!("eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhZGEifQ.{LONG}"));
+        let stars = "*".repeat(LONG.len());
+        let expected = text.replace(LONG, &stars);
+        assert_eq!(with_mask(&[text.as_bytes()]), expected);
+        assert_eq!(with_mask(&[expected.as_bytes()]), expected);
+        for cut in 0..text.len() {
+            let (start, end) = text.as_bytes().split_at(cut);
+            assert!(with_mask(&[start, end]).contains(&stars), "{text} {cut}");
+        }
+    }
+}
+
+#[test]
+fn a_placeholder_is_no_element() {
+    // [WHD-6]
+    let text = r#"{"hint":"use <password> here","password":"a<b"}"#;
+    assert_eq!(with_mask(&[text.as_bytes()]), text.replace("a<b", "***"));
+}
+
+#[test]
+fn a_quoted_value_ends_at_its_own_quote() {
+    // [WHD-6]
+    let text = r#"{"a":"{\"pwd\":\"b\\\"c\\\\\",\"n\":1}"}"#;
+    assert_eq!(with_mask(&[text.as_bytes()]), r#"{"a":"{\"pwd\":\"**********\",\"n\":1}"}"#);
+}
+
+#[test]
+fn a_code_is_masked_only_in_oauth() {
+    // [WHD-6]
+    for (text, is_masked) in [
+        ("code=VALUE&grant_type=authorization_code", true),
+        (r#"{"grant_type":"authorization_code","code":"VALUE"}"#, true),
+        ("https://app.example/back?code=VALUE&state=1", true),
+        ("state=1&code=VALUE", true),
+        (r#"{"code":"get('/a?pwd=VALUE&b')"}"#, true),
+        ("code=VALUE&estate=1", false),
+        ("state=CA&code=94103&street=VALUE", false),
+        ("state=1&zip_code=VALUE", false),
+        (r#"{"code":"VALUE","state":"open","authorization_code":"1"}"#, false),
+    ] {
+        for padding in paddings() {
+            let text = text.replace("VALUE", LONG) + &padding;
+            let shown = if is_masked { "*".repeat(LONG.len()) } else { LONG.to_owned() };
+            assert_eq!(with_mask(&[text.as_bytes()]), text.replace(LONG, &shown));
+        }
+    }
+}
+
+#[test]
+fn a_long_key_is_masked_only_in_a_query() {
+    // [WHD-6]
+    for (text, is_masked) in [
+        ("key=AIzaSyD-9tSrke72PouQ", true),
+        ("https://app.example/map?q=1&Key=AIzaSyD-9tSrke72PouQ&z=2", true),
+        ("key=color&value=a-rather-long-value", false),
+        ("sort_key=AIzaSyD-9tSrke72PouQ", false),
+        (r#"{"key":"AIzaSyD-9tSrke72PouQ"}"#, false),
+    ] {
+        let places = Scanner::new(Source::Field).whole(text.as_bytes(), &[]);
+        let values = Vec::from_iter(places.into_iter().map(|it| &text[it]));
+        assert_eq!(values, Vec::from_iter(is_masked.then_some("AIzaSyD-9tSrke72PouQ")));
+        assert_eq!(with_mask(&[text.as_bytes()]), text);
+    }
+}
+
+#[test]
+fn a_value_or_an_echo_continues_after_the_first_body() {
+    // [WHD-6]
+    let echoes = [b"repeated".to_vec()];
+    for (first, piece) in [("pwd=a", "bcd&e"), ("x&pw", "d=b"), ("a repea", "ted b")] {
+        let mut scanner = Scanner::default();
+        scanner.begin(&Bytes::from_static(first.as_bytes()), &echoes);
+        let found = scanner.push(piece.as_bytes(), &echoes, true);
+        assert!(matches!(&found[..], [place] if place.end == 3), "{first}: {found:?}");
+    }
+}
+
+#[test]
+fn other_values_are_untouched() {
+    for text in [
+        r#"{"password":"","has_password":"yes","pwd":null,"type":"password"}"#,
+        r#"{"password":{"type":"string"},"secret_santa":"ada","token":"eyJwYWdlIjoyfQ"}"#,
+        "grant_type=password&password=&reset_password=1&token=eyJwYWdlIjoyLCJzaXplIjoyMH0",
+        "page_token=SplxlOBeZQQYbYS6WxSbIA&csrf_token=SplxlOBeZQQYbYS6WxSbIA&compass=north",
+        r#"{"token":" the","secret":"a party for Ada on Friday","pass":"3","n":"a.eyJb"}"#,
+        "Your password: see the letter. <input name=\"password\"> let password=1",
+        r#"{"label":"Your password: ","hint":"Password:","n":"a"}"#,
+        r#"{"subject":"Where do I put <api_key> in the URL?","email":"zoe@example.com"}"#,
+        r#"{"a":"Bearer <access_token>","b":"<b>c</b>","d":"login <password>"}"#,
+        r#"{"pwd":[],"a":"<code>Bearer &lt;access_token&gt;</code> or &lt;api_key&gt; <b>c</b>"}"#,
+        r#"url = "/in?password=" + password; body = 'pwd=', rest"#,
+        "<password/>a<password>\n</password>b<has_password>no</has_password><key>a</key>",
+        "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",
+        r#"mutation In($password: String!) { login(password: $password, n: "a") }"#,
+    ] {
+        assert_eq!(with_mask(&[text.as_bytes()]), text);
+    }
+}
