@@ -181,7 +181,8 @@ impl Scanner {
             next = member.next(bytes, end).filter(|_| is_secret);
             // An escape may stand for a part of the value, or for the punctuation before a list's next one.
             if next.is_none()
-                && (member.value == Value::Embedded || member.notation == Notation::List)
+                && (matches!(member.value, Value::Embedded | Value::Link)
+                    || member.notation == Notation::List)
             {
                 escape = Escape::around(bytes, end..end);
             }
@@ -309,9 +310,15 @@ fn is_random(bytes: &[u8], member: &Member, may_be_cut: bool) -> bool {
 fn starts_form(bytes: &[u8]) -> Option<bool> {
     let mut start = bytes.iter().copied().take(TAIL_MIN);
     match start.find(|it| !it.is_ascii_alphanumeric() && !b"-._%+[]".contains(it)) {
-        Some(end) => Some(matches!(end, b'=' | b'&')),
+        Some(end) => Some(matches!(end, b'=' | b'&') && !starts_log(bytes)),
         None => (bytes.len() >= TAIL_MIN).then_some(false),
     }
+}
+
+/// Returns whether a space separates the first pairs of a text, as in `time=1 level=info`.
+fn starts_log(bytes: &[u8]) -> bool {
+    let first = bytes.iter().take(TAIL_MIN).take_while(|it| !matches!(it, b'&' | b'\n'));
+    first.skip_while(|it| **it != b' ').any(|it| *it == b'=')
 }
 
 fn tail_start(bytes: &[u8], echoes: &[Vec<u8>]) -> usize {

@@ -221,8 +221,19 @@ const CODE: &str = "code";
 const CLAIMS: &str = ".eyJ";
 /// [`CLAIMS`], [`CODE`] in JSON or a form, and the end of a URL's scheme. Their order decides which
 /// patterns the search tests together, and so changes its cost by up to a third.
-const MARKS: [&str; 10] =
-    [CLAIMS, "\"code", "code=", "code%", "code&", "://", r":\/", "%3A%2F", "%253A%252F", r"code\"];
+const MARKS: [&str; 11] = [
+    CLAIMS,
+    "\"code",
+    "code=",
+    "code%",
+    "code&",
+    "://",
+    r":\/",
+    "%3A%2F",
+    "%253A%252F",
+    r"code\",
+    "%3A/",
+];
 /// Bytes of the longest of [`STEMS`] and [`MARKS`].
 const STEM_MAX: usize = 10;
 /// Bytes that are folded at once, on the stack.

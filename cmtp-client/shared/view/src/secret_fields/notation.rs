@@ -6,6 +6,7 @@ use memchr::{memchr, memmem};
 use percent_encoding::percent_decode;
 
 use crate::body_text::HEADERS_END;
+use crate::secret_fields::RANDOM_MIN;
 use crate::secret_fields::names::{Name, Rule};
 
 /// The value of a name.
@@ -38,8 +39,10 @@ pub(super) enum Value {
     Part,
     /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
     Parameter,
-    /// Such a value within another text, as in a URL or a connection string.
+    /// Such a value within another text, as in a connection string.
     Embedded,
+    /// Such a value in a URL, which may be a cell of a table.
+    Link,
     /// The text of an XML element.
     Text,
     /// The start of such a text, whose end tag has not arrived and may never do so.
@@ -112,7 +115,10 @@ impl Value {
             Self::Quoted(_) => (last == b'\n').then_some(1),
             Self::Part => text.ends_with(b"\r\n--").then_some(4),
             Self::Parameter => matches!(last, b'&' | b'\r' | b'\n').then_some(1),
-            Self::Embedded => {
+            // SQL quotes its strings with apostrophes, and needs no white space between rows.
+            Self::Embedded | Self::Link if matches!(text, [.., b'\'', b',' | b')']) => Some(2),
+            Self::Link if last == b',' && ends_token(before) => Some(1),
+            Self::Embedded | Self::Link => {
                 (last.is_ascii_whitespace() || b"&;\"<>\\".contains(&last)).then_some(1)
             }
             Self::Text => (last == b'<').then_some(1),
@@ -147,16 +153,26 @@ impl Context<'_> {
         }
         let is_start = |before: &[u8]| match before {
             [] | [.., b'%', b'5', b'B' | b'b'] => true,
+            // PostgreSQL's connection strings and many logs have spaces between their pairs.
+            [pair @ .., b' '] if parameter == Value::Embedded => {
+                matches!(self.rule, Rule::Ending | Rule::Random) && last_word_has(pair, b'=')
+            }
             [.., last] => b"&?#;[=\"'\n".contains(last),
         };
-        self.member(Notation::Form, is_start, (parameter, rest))
+        let is_link = parameter == Value::Embedded && last_word_has(self.before, b'?');
+        self.member(Notation::Form, is_start, (if is_link { Value::Link } else { parameter }, rest))
     }
 
     /// Reads the head of a field of `multipart/form-data`.
     fn in_part(self) -> Option<Member> {
         let is_indexed = self.after.starts_with(b"]\"");
         let is_start = |before: &[u8]| match is_indexed {
-            true => before.ends_with(b"["),
+            // An input in HTML has such a name too, but no semicolon before it.
+            true if before.ends_with(b"[") => {
+                let outer = before.iter().rev().take(ATTRIBUTES_MAX).take_while(|it| **it != b'"');
+                before[..before.len() - outer.count()].ends_with(b"; name=\"")
+            }
+            true => false,
             false => before.strip_suffix(b"\"").unwrap_or(before).ends_with(b"; name="),
         };
         self.has_prefix(is_start)?;
@@ -183,12 +199,13 @@ impl Context<'_> {
             return self.member(Notation::Other, opens, (Value::Section, rest));
         }
         // A placeholder such as `<api_key>` has no end tag.
+        let is_prose = matches!(content, [b' ', ..] | [b'.' | b',' | b'?' | b'!', b' ', ..]);
         let tag = &rest[memchr(b'<', rest).unwrap_or(rest.len())..];
         let value = match tag.iter().take(2 * PREFIX_MAX).position(|it| *it == b'>') {
             Some(end) if tag[..end].contains(&b'/') && tag[..end].ends_with(self.name) => {
                 Value::Text
             }
-            None if tag.len() < 2 * PREFIX_MAX && !content.starts_with(b" ") => Value::CutText,
+            None if tag.len() < 2 * PREFIX_MAX && !is_prose => Value::CutText,
             _ => return None,
         };
         self.member(Notation::Other, opens, (value, rest))
@@ -200,8 +217,9 @@ impl Context<'_> {
             skip_spaces(self.after).split_first().filter(|it| b":=".contains(it.0))?;
         let rest = skip_spaces(rest);
         // In `"Your password: ",` the quote closes a string.
-        let may_close = quoted(rest)
-            .is_some_and(|(_, value)| value.first().is_none_or(|it| b",;)]}> \r\n".contains(it)));
+        let may_close = quoted(rest).is_some_and(|(_, value)| {
+            value.starts_with(b"/>") || value.first().is_none_or(|it| b",;)]}> \r\n".contains(it))
+        });
         let is_start = |before: &[u8]| match before {
             [.., b'"' | b'\'' | b';' | b'&' | b'?'] => !may_close,
             [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close || *sign == b'=',
@@ -261,7 +279,28 @@ pub(super) fn url_password(bytes: &[u8], start: usize, may_be_cut: bool) -> Opti
     let port = rest.iter().take_while(|it| it.is_ascii_digit()).count();
     let has_port = port > 0 && rest.get(port).is_some_and(|it| b",;&|')?#\\".contains(it));
     let start = start + user.len() + 1;
-    (!has_port && !user.iter().any(|it| b"?#[,\\".contains(it))).then_some(start..start + length)
+    (!has_port && is_user(user)).then_some(start..start + length)
+}
+
+/// Returns whether the text before a colon may be a URL's user, and is not a host with further fields.
+fn is_user(text: &[u8]) -> bool {
+    // A domain's user and an email address may have these separators too.
+    let separator = text.iter().position(|it| b";+".contains(it));
+    let has_host = separator.is_some_and(|at| text[..at].contains(&b'.'));
+    let is_address = text.iter().any(|it| b"@%".contains(it));
+    (is_address || !has_host) && !text.iter().any(|it| b"?#[,&|\\".contains(it))
+}
+
+/// Returns whether `text` has `mark` after its last white space.
+fn last_word_has(text: &[u8], mark: u8) -> bool {
+    let end = text.iter().rev().take(ATTRIBUTES_MAX);
+    end.take_while(|it| !it.is_ascii_whitespace()).any(|it| *it == mark)
+}
+
+/// Returns whether `text` ends with a long token, which may be masked already.
+fn ends_token(text: &[u8]) -> bool {
+    let is_in_token = |it: &&u8| it.is_ascii_alphanumeric() || b"-._%*".contains(it);
+    text.iter().rev().take(RANDOM_MIN).take_while(is_in_token).count() == RANDOM_MIN
 }
 
 /// Returns how many bytes at the end of `before` may belong to a name.

@@ -119,6 +119,7 @@ fn a_value_is_masked_in_other_notations_and_at_every_cut() {
         "next=%2Fback%3Fstate%3D1%26code%3D«SplxlOBeZQQYbYS6WxSbIA»",
         r#"{"text":"{\"pwd\":\"«b, c»\",\"n\":1}"}"#,
         r#"{"body":"password=«a,b#é»&n=1"}"#,
+        r#"{"dsn":"host=db user=app password=«a» dbname=shop"}"#,
         r#"{"to":"Server=a;Password=«p\u00e4ss»;User=c"}"#,
         r#"<add to='Server=a;Password="«b;c»";User=c'/>"#,
         r#"{"env":"HOST=a b\nDB_PASSWORD=«c»\nPORT=1"}"#,
@@ -184,7 +185,9 @@ fn the_password_of_a_url_is_masked() {
     for marked in [
         r#"{"database":"postgres://app:«s3cr%3Ft»@db:5432/shop","n":1}"#,
         "amqp://ann@example.com:«1p@ss»@broker",
+        "smb://corp;ann:«a»@files smtp://ann.b+shop@example.com:«b»@mail",
         "to=redis%3A%2F%2F%3A«b»%40cache%2F0&n=1",
+        "to=postgres%3A//app%3A«b»%40db/shop&n=1",
         "http://shop:8080/a:b@c http://shop:80,ann@example.com https://[::1]:80 ssh://git@host:22",
         r#"{"a":"http://shop:80","b":"ann@example.com","c":"https://shop?to=mailto:ann@example.com"}"#,
     ] {
@@ -195,6 +198,27 @@ fn the_password_of_a_url_is_masked() {
             let shown = with_mask(&[start, end]);
             assert!(shown.bytes().zip(expected.bytes()).all(|it| it.0 == b'*' || it.1 != b'*'));
         }
+    }
+}
+
+#[test]
+fn an_address_in_a_later_field_stays_readable() {
+    // [WHD-6]
+    for marked in [
+        "<input name=\"user[password]\">\r\n\r\n<p>zoe@example.com</p>",
+        "<input placeholder=\"Password:\"/><p>zoe@example.com</p>",
+        "Where do I put <api_key>? Write to zoe@example.com",
+        "site=https%3A%2F%2Fexample.com&at=10%3A00&email=zoe%40example.com",
+        "text=see+https%3A%2F%2Fexample.com+Contact%3A+zoe%40example.com",
+        "https://example.com;10:00;zoe@example.com\nhttps://example.com|10:00|zoe@example.com",
+        "1,https://example.com/j/1?pwd=«SplxlOBeZQQYbYS6WxSbIA»,zoe@example.com",
+        "VALUES ('/a?pwd=«b»','zoe@example.com'),('/a?pwd=«c»'),('zoe@example.com')",
+        "time=1 url=\"/a?api_key=«b»\" user=zoe@example.com",
+        "# keys\nAPI_KEY=«SplxlOBeZQQYbYS6WxSbIA,SplxlOBeZQQYbYS6WxSbIB»\nTO=zoe@example.com",
+    ] {
+        let [text, expected] = unmarked(marked);
+        assert_eq!(with_mask(&[text.as_bytes()]), expected);
+        assert_eq!(with_mask(&[expected.as_bytes()]), expected);
     }
 }
 
