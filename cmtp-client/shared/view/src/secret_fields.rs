@@ -261,7 +261,10 @@ impl Scanner {
             };
             return if is_cut_escape { text.bytes.len() } else { start + length };
         }
-        self.open.get_or_insert_with(|| OpenValue { value, escapes: text.escapes.to_vec() });
+        // A quote may still follow, and the tail has the name.
+        if value != Value::Embedded || start < text.bytes.len() {
+            self.open.get_or_insert_with(|| OpenValue { value, escapes: text.escapes.to_vec() });
+        }
         text.bytes.len()
     }
 }

@@ -104,8 +104,10 @@ impl Value {
         let (&last, before) = text.split_last()?;
         match self {
             Self::Quoted(quote) if last == quote && !before.ends_with(b"\\") => Some(1),
-            // An outer layer may have doubled the backslash that escapes a quote, so punctuation must follow.
-            Self::Quoted(quote) if ends_quoted(before, quote) && !last.is_ascii_alphanumeric() => {
+            // An outer layer may have doubled the backslash that escapes a quote, so a separator must follow.
+            Self::Quoted(quote)
+                if b",;&)]}/> \t\r\n".contains(&last) && ends_quoted(before, quote) =>
+            {
                 Some(2)
             }
             // An apostrophe or a tag may be prose within a JSON string.
@@ -153,9 +155,9 @@ impl Context<'_> {
         }
         let is_start = |before: &[u8]| match before {
             [] | [.., b'%', b'5', b'B' | b'b'] => true,
-            // PostgreSQL's connection strings and many logs have spaces between their pairs.
+            // A shell, PostgreSQL's connection strings and many logs have spaces between their pairs.
             [pair @ .., b' '] if parameter == Value::Embedded => {
-                matches!(self.rule, Rule::Ending | Rule::Random) && last_word_has(pair, b'=')
+                self.rule == Rule::Ending || self.rule == Rule::Random && last_word_has(pair, b'=')
             }
             [.., last] => b"&?#;[=\"'\n".contains(last),
         };
