@@ -485,7 +485,25 @@ impl Maker {
         }
         self.time += COMMIT_TIME;
         let is_note = self.pieces.iter().any(|piece| piece.entry.layers == 0);
-        let is_async = self.serial % 5 == 4 && !is_note;
+        self.write_commit(self.serial % 5 == 4 && !is_note);
+    }
+
+    /// Commits a summary in mode `async`, as a node does, and `copies` more of that commit.
+    ///
+    /// # Panics
+    /// If a file can't be written.
+    pub fn summary(&mut self, copies: u8) {
+        self.commit();
+        self.time += COMMIT_TIME;
+        let content = b"no-token 1\n";
+        let entry = Entry { seal: Digest::of(content), ..Self::entry(EntryType::SUMMARY) };
+        for _ in 0..=copies {
+            self.push(entry, None, &[], content);
+            self.write_commit(true);
+        }
+    }
+
+    fn write_commit(&mut self, is_async: bool) {
         let mut commit = Commit {
             first: self.next,
             durable: 0,

@@ -31,12 +31,17 @@ pub(crate) struct Signers {
     runs: Vec<Run>,
     /// The keys that any known list marks. A thief can record an older list again.
     stolen: BTreeSet<PublicKey>,
+    /// The time of the last commit.
+    time: u64,
+    /// The signatures of that time that cover no index. Times never decrease, so only these commits can be repeated.
+    movable: BTreeSet<[u8; 64]>,
 }
 
 /// Consecutive commits by one key.
 #[derive(Clone, Copy, Debug)]
 struct Run {
-    key: PublicKey,
+    /// `None` for repeated commits, which only the log key attests. A node whose clock is behind can write them too.
+    key: Option<PublicKey>,
     first: u64,
     /// Its first commit whose signature covers an index.
     anchor: Option<Anchor>,
@@ -51,6 +56,12 @@ struct Anchor {
 impl Signers {
     /// Takes the next commit, which `key` has signed.
     pub(crate) fn push(&mut self, commit: &Commit, key: PublicKey) {
+        if self.time != commit.time {
+            self.time = commit.time;
+            self.movable.clear();
+        }
+        let is_first = commit.mode == JournalMode::WAL || self.movable.insert(commit.signature.0);
+        let key = is_first.then_some(key);
         if self.runs.last().is_none_or(|it| it.key != key) {
             self.runs.push(Run { key, first: commit.first, anchor: None });
         }
@@ -59,6 +70,14 @@ impl Signers {
                 time: commit.time,
                 has_list: commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::KEYS),
             });
+        }
+    }
+
+    fn is_stolen(&self, run: &Run) -> bool {
+        match run.key {
+            Some(key) => self.stolen.contains(&key),
+            // The thief of any layer key has the log key too.
+            None => !self.stolen.is_empty(),
         }
     }
 }
@@ -87,7 +106,7 @@ impl Auditor {
         for run in self.signers.runs.iter().rev() {
             let entries = run.first.max(marked.size).max(self.base.index)..end;
             end = run.first;
-            if !self.signers.stolen.contains(&run.key) {
+            if !self.signers.is_stolen(run) {
                 next = run.anchor.or(next);
             } else if !entries.is_empty() && next.is_none_or(|it| it.time >= start) {
                 let is_in_rotation = next.is_some_and(|it| it.has_list && it.time <= rotated_by);

@@ -14,7 +14,8 @@ use super::{DATA, arg, verify};
 /// Generates a journal whose key 1 is stolen. List 2 marks that key and adds key 2, and list 3 adds key 3.
 ///
 /// The words of `script` are what follows the mark: `keyN` signs from then on, `listN` records that list,
-/// `call` adds a call, and `hour` waits. With `changed`, the entries are not those of the mark.
+/// `call` adds a call, `copiesN` adds a summary and that many copies of its commit, and `hour` waits. With
+/// `changed`, the entries are not those of the mark.
 fn journal(folder: &Path, is_archive: bool, script: &str) -> Archive {
     let mut maker = Maker::new(folder, Plan { is_archive, ..DATA });
     let key = |number: u8| SigningKey::from_seed(&[100 + number; 32]).unwrap();
@@ -50,6 +51,7 @@ fn journal(folder: &Path, is_archive: bool, script: &str) -> Archive {
                 let (verb, number) = word.split_at(word.len() - 1);
                 let number: u8 = number.parse().unwrap();
                 match verb {
+                    "copies" => maker.summary(number),
                     "key" => maker.seal_with(key(number)),
                     _ => maker.note(EntryType::KEYS, &lists[usize::from(number) - 1]),
                 }
@@ -77,6 +79,9 @@ fn commits_of_a_stolen_key_are_sound_only_under_a_mark_or_as_a_gap_of_the_rotati
         ("key2 list2 key1 list1 hour call", 5, Some(2)),
         ("key2 list2 key1 call hour key2 call", 5, Some(1)),
         ("call call hour", 5, Some(2)),
+        // The node writes the same summary twice, or the thief repeats its commit in the place of calls.
+        ("key2 list2 copies0 copies0 call hour", 0, None),
+        ("key2 list2 copies2 call hour", 5, Some(2)),
     ] {
         for (is_archive, has_keys) in [(false, true), (true, true), (true, false)] {
             let home = Home::empty();
