@@ -113,6 +113,10 @@ impl Auditor {
                 found.push(Unattested { entries, is_in_rotation });
             }
         }
+        // [PRU-1] A thief could call any entries pruned, and backdate those that it keeps.
+        if self.base.signed_by.is_some_and(|(_, key)| self.signers.stolen.contains(&key)) {
+            found.push(Unattested { entries: 0..self.base.index, is_in_rotation: false });
+        }
         found.reverse();
         found
     }

@@ -5,7 +5,7 @@ use std::fs;
 use cmtp_codec::journal::{Base, KeptSegment};
 use cmtp_codec::{PublicKey, SigningKey};
 use cmtp_tests::{Home, OutputExt, copy, files, reserve_port, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{AGES, Scene};
 
@@ -149,10 +149,7 @@ async fn a_forged_base_or_a_missing_commit_is_rejected() {
         let bytes = fs::read(kept(extension)).unwrap();
         fs::write(kept(extension), &bytes[..bytes.len() / 2]).unwrap();
     };
-    let keys = fs::read_to_string(scene.node.data().join("online.keys")).unwrap();
-    let seed = keys.lines().find_map(|it| it.strip_prefix("layer ")).unwrap();
-    let seed = data_encoding::HEXLOWER.decode(&seed.as_bytes()[..64]).unwrap();
-    let layer_key = SigningKey::from_seed(&seed.try_into().unwrap()).unwrap();
+    let layer_key = layer_key(&scene);
     let longer = KeptSegment::new(base.segments[0].number, Some(0..base.index)).unwrap();
     let cases: [(&str, &dyn Fn()); 7] = [
         ("another key", &|| set_base(base.sign(&node, &SigningKey::from_seed(&[7; 32]).unwrap()))),
@@ -288,4 +285,31 @@ async fn damage_does_not_make_an_expiry_look_secret() {
     fs::remove_file(&segments[1]).unwrap();
     let text = scene.run(&format!("audit verify ~ --pin {}", scene.node.did)).exited(4).out();
     assert!(!text.contains("no erasure is recorded"), "{text}");
+}
+
+#[tokio::test]
+async fn a_base_that_a_stolen_key_has_signed_is_not_sound() {
+    // [AUD-37] [PRU-1]
+    let mut scene = Scene::new(AGES);
+    scene.add_entries(600);
+    scene.prune_at(8).await;
+    let stolen = layer_key(&scene);
+    let signer = scene.base().signed_by;
+    scene.cmtpd("keys rotate --now");
+    until("the new key has signed", async || scene.base().signed_by != signer).await;
+    scene.stop();
+    let audit = || scene.audit(scene.node.data(), &["--since", "2h"]);
+    assert_eq!(audit()["verdict"], "sound");
+    let forged = scene.base().sign(&scene.node.did.parse().unwrap(), &stolen);
+    for name in ["base", "00000000000000000000.wal"] {
+        fs::write(scene.journal().join(name), &forged).unwrap();
+    }
+    assert_eq!(audit()["reasons"], json!(["stolen-key"]));
+}
+
+fn layer_key(scene: &Scene) -> SigningKey {
+    let keys = fs::read_to_string(scene.node.data().join("online.keys")).unwrap();
+    let seed = keys.lines().find_map(|it| it.strip_prefix("layer ")).unwrap();
+    let seed = data_encoding::HEXLOWER.decode(&seed.as_bytes()[..64]).unwrap();
+    SigningKey::from_seed(&seed.try_into().unwrap()).unwrap()
 }
