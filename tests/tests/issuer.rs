@@ -414,6 +414,32 @@ fn new_ids_for_users_lift_no_removal() {
 }
 
 #[test]
+fn a_restore_with_other_ids_lifts_no_later_removal() {
+    // [ISS-33] [LOG-30]
+    let folder = tempfile::tempdir().unwrap();
+    let jwks = folder.path().join("jwks.json");
+    fs::write(&jwks, keys()).unwrap();
+    let table = issuer(jwks.to_str().unwrap());
+    let by_dept = format!("{table}user = \"dept\"\n");
+    let mut node = Node::start(&table);
+    let backup = folder.path().join("backup");
+    succeeds(&node, &["backup", backup.to_str().unwrap()]);
+    fs::write(node.data().join("cmtpd.toml"), &by_dept).unwrap();
+    node.reload();
+    succeeds(&node, &["member", "remove", "corp/R&D"]);
+    node.stop();
+    succeeds(&node, &["restore", backup.to_str().unwrap()]);
+    let rejected = Node::launch_in(node.data(), &table, &[]);
+    let cure = "removals-cover = \"corp/sub\"";
+    assert!(!rejected.is_started() && rejected.log().contains(cure), "{}", rejected.log());
+    drop(rejected);
+    // The last configuration needs no confirmation, although the backup lacks it.
+    let restored = Node::start_in(node.data(), &by_dept, &[]);
+    let home = Home::new();
+    assert!(!log_in(&restored, &home, &token_of(1, &home.did, "sub", json!("ada"))).0);
+}
+
+#[test]
 fn new_ids_for_users_lift_no_removal_in_a_cluster() {
     // [ISS-33]
     let folder = tempfile::tempdir().unwrap();

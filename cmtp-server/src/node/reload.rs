@@ -16,6 +16,7 @@ use crate::node::archive::ArchiveState;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::postponed::Postponed;
 use crate::node::recovery::NodeNotes;
+use crate::node::repeat::Removals;
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
@@ -245,8 +246,19 @@ pub(super) fn live(
 
 /// [ISS-33] Fails if `config` would lift a user's removal. A removal has only a hash, so any may be a user's.
 fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
-    if config.issuers.is_empty() || shared.sessions.sessions.removed_keys().is_empty() {
+    if config.issuers.is_empty() {
         return Ok(());
+    }
+    // [LOG-30] A restored node, which is never a cluster's member, repeats its lost removals only after this check.
+    let lost = match shared.consensus {
+        None => Removals::waiting_in(&config.data)?,
+        Some(_) => Removals::default(),
+    };
+    if !lost.has_removed_key() && shared.sessions.sessions.removed_keys().is_empty() {
+        return Ok(());
+    }
+    if let Some(previous) = lost.user_ids() {
+        return Ok(config.check_user_ids(&previous)?);
     }
     let index = shared.state.rows().index();
     // Damage to the entry must not stop a node whose configuration is unchanged.

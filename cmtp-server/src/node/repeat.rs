@@ -17,11 +17,14 @@ use data_encoding::HEXLOWER;
 
 use crate::access::sessions::Revoked;
 use crate::builtin::evidence::erase::EraseError;
+use crate::config::Config;
 use crate::node::{Node, NodeError};
 use crate::storage::journal::{FindError, Named};
 use crate::storage::ledger::RebuildError;
 
 /// Lost entries that took access or data away, one per line: the type, a space and the content.
+///
+/// The line of a `config` entry has only the forms of users' IDs, on which the removals of users depend.
 #[derive(Debug, Default)]
 pub(crate) struct Removals(Vec<String>);
 
@@ -33,6 +36,9 @@ impl Removals {
             EntryType::REVOKED | EntryType::TEAM => {
                 record.hidden.content(&seal).and_then(|it| String::from_utf8(it.into()).ok())
             }
+            EntryType::CONFIG => record.hidden.content(&seal).and_then(|it| {
+                serde_json::to_string(&Config::user_ids_in(&String::from_utf8_lossy(&it))).ok()
+            }),
             _ => Degree::of(entry_type).map(|_| {
                 let first = Erasure::read(record).and_then(|it| it.pieces.first().copied());
                 let id = HEXLOWER.encode(&message_id);
@@ -70,6 +76,23 @@ impl Removals {
         write_whole(&data.join(FILE), all.0.join("\n").as_bytes(), Existing::Replace)
     }
 
+    /// Returns whether one of them removes a key from the team.
+    pub(super) fn has_removed_key(&self) -> bool {
+        let entries = self.of(EntryType::TEAM).map(|line| TeamEntry::from_bytes(line.as_bytes()));
+        entries.flatten().any(|it| matches!(it.change, Change::Remove))
+    }
+
+    /// Returns the forms of users' IDs in the last lost `config` entry.
+    pub(super) fn user_ids(&self) -> Option<Vec<String>> {
+        let line = self.of(EntryType::CONFIG).last()?;
+        Some(serde_json::from_str(line).unwrap_or_default())
+    }
+
+    /// Like [`Self::load`], with an error that names the file.
+    pub(super) fn waiting_in(data: &Path) -> Result<Self, NodeError> {
+        Self::load(data).map_err(|source| NodeError::Repeat { path: data.join(FILE), source })
+    }
+
     fn load(data: &Path) -> io::Result<Self> {
         match fs::read_to_string(data.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
@@ -87,7 +110,7 @@ impl Node {
     /// Repeats the removals that wait in the data directory. An interrupted call can be repeated.
     pub(super) async fn repeat_removals(&self) -> Result<(), NodeError> {
         let failed = |source: io::Error| NodeError::Repeat { path: self.data.join(FILE), source };
-        let removals = Removals::load(&self.data).map_err(failed)?;
+        let removals = Removals::waiting_in(&self.data)?;
         if removals.0.is_empty() {
             return Ok(());
         }
