@@ -40,7 +40,7 @@ impl Escape {
         escape.read(bytes).map(|_| escape)
     }
 
-    /// Returns the outermost escaping of the punctuation that follows `name`, or else of what precedes its word.
+    /// Returns the outermost escaping of the punctuation that follows `name`, or else of what precedes its words.
     pub(super) fn around(bytes: &[u8], name: Range<usize>) -> Option<Self> {
         let after = (name.end..bytes.len()).take(PUNCTUATION_MAX);
         let mut found = None;
@@ -52,7 +52,7 @@ impl Escape {
             }
         }
         found.or_else(|| {
-            let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;#".contains(it);
+            let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;# ".contains(it);
             let mut before = (0..name.start).rev().take(WORD_MAX);
             Self::starting(&bytes[before.find(|at| !is_in_word(&bytes[*at]))?..])
         })
@@ -126,7 +126,7 @@ impl Unescaped {
 
 /// Bytes between a name and an escape, such as `": [`, with some white space.
 const PUNCTUATION_MAX: usize = 32;
-/// Bytes of a name's namespace and prefix, and of the escape before them.
+/// Bytes of a name's indentation, namespace and prefix, and of the escape before them.
 const WORD_MAX: usize = 96;
 /// The length of `&#x0010ffff;`.
 const ENTITY_MAX: usize = 12;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use memchr::{memchr, memmem};
+use memchr::{memchr, memmem, memrchr};
 use percent_encoding::percent_decode;
 
 use crate::body_text::HEADERS_END;
@@ -43,6 +43,8 @@ pub(super) enum Value {
     Embedded,
     /// Such a value in a URL, which may be a cell of a table.
     Link,
+    /// The rest of a line.
+    Line,
     /// The text of an XML element.
     Text,
     /// The start of such a text, whose end tag has not arrived and may never do so.
@@ -80,6 +82,7 @@ impl Member {
             .or_else(|| context.in_part())
             .or_else(|| context.in_element())
             .or_else(|| context.in_assignment())
+            .or_else(|| context.in_line())
     }
 
     /// Returns the next string of a list, after the one that ends at `end`.
@@ -110,8 +113,10 @@ impl Value {
             {
                 Some(2)
             }
-            // An apostrophe or a tag may be prose within a JSON string.
-            Self::Quoted(b'\'') | Self::CutText if matches!(text, [.., b'"', b',' | b'}']) => {
+            // An apostrophe, a tag or a line may be within a JSON string.
+            Self::Quoted(b'\'') | Self::CutText | Self::Line
+                if matches!(text, [.., b'"', b',' | b'}']) =>
+            {
                 Some(2)
             }
             Self::Quoted(_) => (last == b'\n').then_some(1),
@@ -119,10 +124,17 @@ impl Value {
             Self::Parameter => matches!(last, b'&' | b'\r' | b'\n').then_some(1),
             // SQL quotes its strings with apostrophes, and needs no white space between rows.
             Self::Embedded | Self::Link if matches!(text, [.., b'\'', b',' | b')']) => Some(2),
-            Self::Link if last == b',' && ends_token(before) => Some(1),
+            Self::Link if matches!(last, b',' | b')') && ends_token(before) => Some(1),
             Self::Embedded | Self::Link => {
                 (last.is_ascii_whitespace() || b"&;\"<>\\".contains(&last)).then_some(1)
             }
+            // The last line may end with an element, or with a field of a form.
+            Self::Line if text.ends_with(b"</") => Some(2),
+            Self::Line if last == b'=' => {
+                let name = prefix_length(before);
+                before[..before.len() - name].ends_with(b"&").then_some(name + 2)
+            }
+            Self::Line => matches!(last, b'\r' | b'\n').then_some(1),
             Self::Text => (last == b'<').then_some(1),
             Self::CutText => matches!(last, b'<' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
@@ -230,6 +242,19 @@ impl Context<'_> {
         self.strings(Notation::Other, is_start, rest)
     }
 
+    /// Reads `name: ` at the start of a line, as in YAML, before a value without quotes.
+    fn in_line(self) -> Option<Member> {
+        let rest = self.after.strip_prefix(b": ")?;
+        let rest = &rest[rest.iter().position(|it| *it != b' ')?..];
+        // These begin a variable, a comment or a structure, or end the line.
+        rest.first().filter(|it| !b"${[|>#\\\"'\r\n".contains(it))?;
+        let is_start = |before: &[u8]| {
+            let mut before = before.iter().rev().take(PREFIX_MAX);
+            before.find(|it| !matches!(it, b' ' | b'-')).is_none_or(|it| *it == b'\n')
+        };
+        self.member(Notation::Other, is_start, (Value::Line, rest))
+    }
+
     /// Reads the start of a string or of a list of strings.
     fn strings(
         self,
@@ -276,10 +301,15 @@ pub(super) fn url_password(bytes: &[u8], start: usize, may_be_cut: bool) -> Opti
     let is_cut = may_be_cut && start + authority.len() == bytes.len();
     let user = &authority[..memchr(b':', authority)?];
     let rest = &authority[user.len() + 1..];
-    let length = if is_cut { rest.len() } else { rest.iter().rposition(|it| *it == b'@')? };
+    // A password may have an unescaped `@`, but a host has none of these separators.
+    let first = memchr(b'@', rest).unwrap_or(rest.len());
+    let host = rest[first..].split(|it| b",;&|:?".contains(it)).next()?;
+    let is_open = is_cut && first + host.len() == rest.len();
+    let length = if is_open { rest.len() } else { first + memrchr(b'@', host)? };
     // In `http://shop:80,ann@example.com` and `http://shop?to=a:b@c` the host has ended.
     let port = rest.iter().take_while(|it| it.is_ascii_digit()).count();
-    let has_port = port > 0 && rest.get(port).is_some_and(|it| b",;&|')?#\\".contains(it));
+    let has_port =
+        (2..=5).contains(&port) && rest.get(port).is_some_and(|it| b",;&|')?#+\\".contains(it));
     let start = start + user.len() + 1;
     (!has_port && is_user(user)).then_some(start..start + length)
 }

@@ -131,6 +131,8 @@ fn a_value_is_masked_in_other_notations_and_at_every_cut() {
         r#"{"password":["«correct horse battery»"]}"#,
         r#"{"url":"redis:\/\/:«b»@\/0"}"#,
         r#"{"user":"a","password" : "«b&\"é\\»","n":1}"#,
+        "db:\n  - user: a\n    admin_password: «b c»\r\nX-Api-Key: «d»",
+        r#"{"values":"db:\n  password: «a»\n  user: b\n  pwd: «c»","n":1}"#,
         "[database]\nuser = \"a\"\npassword = \"«b»\"\n",
     ] {
         assert_masked(marked);
@@ -214,6 +216,12 @@ fn an_address_in_a_later_field_stays_readable() {
         "text=see+https%3A%2F%2Fexample.com+Contact%3A+zoe%40example.com",
         "https://example.com;10:00;zoe@example.com\nhttps://example.com|10:00|zoe@example.com",
         "1,https://example.com/j/1?pwd=«SplxlOBeZQQYbYS6WxSbIA»,zoe@example.com",
+        "redis://:«a»@cache,zoe@example.com",
+        "db=postgres%3A%2F%2Fapp%3A«a»%40db&email=zoe%40example.com",
+        "text=see+http%3A%2F%2Flocalhost%3A8080+or+zoe%40example.com",
+        "[reset](https://example.com/r?token=«SplxlOBeZQQYbYS6WxSbIA»),zoe@example.com",
+        "<note>\npassword: «a&b»</note><to>zoe@example.com</to>",
+        "note=a%0Apassword%3A%20«b»&email=zoe%40example.com",
         "VALUES ('/a?pwd=«b»','zoe@example.com'),('/a?pwd=«c»'),('zoe@example.com')",
         "time=1 url=\"/a?api_key=«b»\" user=zoe@example.com",
         "# keys\nAPI_KEY=«SplxlOBeZQQYbYS6WxSbIA,SplxlOBeZQQYbYS6WxSbIB»\nTO=zoe@example.com",
@@ -367,6 +375,8 @@ fn other_values_are_untouched() {
         r#"url = "/in?password=" + password; body = 'pwd=', rest"#,
         "<password/>a<password>\n</password>b<has_password>no</has_password><key>a</key>",
         "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",
+        "login(\n  password: $password\n)\npassword:\n  type: string\nhas_password: true\n",
+        r#"{"error":"password: too short"}"#,
         r#"mutation In($password: String!) { login(password: $password, n: "a") }"#,
     ] {
         assert_eq!(with_mask(&[text.as_bytes()]), text);
