@@ -15,7 +15,7 @@ class Notices(Fleet):
         search = ["audit", "search", self.url, "--keys", self.keys_url, "--text", "private"]
         self.assertNotIn("warning", self.cmtp(*search).stderr)
         self.remove(*(it for it in self.objects() if re.search(r"/\d{20}-\d{20}$", it)))
-        self.assertRegex(self.cmtp(*search).stderr, r"only 0 of the \d+ entries of node 1")
+        self.assertRegex(self.cmtp(*search, code=4).stderr, r"node 1 has only 0 of its \d+ entries")
         self.remove(*self.storage.list(f"records/{node.directory}/"), *self.storage.list(f"keys/{node.directory}/"))
         self.assertIn("lacks the certificate of node 1", self.cmtp(*search).stderr)
 

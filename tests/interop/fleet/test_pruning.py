@@ -534,7 +534,7 @@ class InAFleet(Console):
         self.assert_served()
         self.retire_and_erase()
         self.audit("--since", "2h")
-        self.assertNotIn(UNCHECKED_PERIOD, self.audit(code=5).stdout)
+        self.assertNotIn(UNCHECKED_PERIOD, self.audit(code=0).stdout)
 
     def test_pruned_nodes_refill_an_emptied_bucket(self):
         # [PRU-6] [PRU-9] [ARC-11] [AUD-31]
