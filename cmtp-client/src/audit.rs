@@ -10,6 +10,7 @@ mod compare;
 mod decisions;
 mod end;
 mod error;
+mod executor;
 mod export;
 mod history;
 mod http_log;
@@ -52,6 +53,8 @@ pub use crate::audit::compare::{
 };
 pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
+use crate::audit::executor::Executor;
+pub use crate::audit::executor::single::{ExecuteError, Executed, execute};
 pub use crate::audit::export::{Exported, export};
 use crate::audit::history::History;
 pub use crate::audit::history::SettingChange;
@@ -94,6 +97,12 @@ pub struct AuditOptions {
     /// Whether to recompute writes to State, names and channels. Uses about 100 bytes of memory per
     /// key, name or channel.
     pub decide: bool,
+    /// Whether to execute all contract writes again. Holds the code and storage of all contracts in
+    /// memory.
+    ///
+    /// Run such an audit on a thread with a stack of [`AuditOptions::EXECUTE_STACK`] bytes. On a smaller
+    /// one, nested calls may abort the process.
+    pub execute: bool,
     /// Responses that callers saved, each with the name to use in findings.
     pub receipts: Vec<(String, Arc<Verified<Replay>>)>,
     /// The maximum age of the last entry. An older one is a finding.
@@ -106,6 +115,9 @@ pub struct AuditOptions {
 }
 
 impl AuditOptions {
+    /// The stack size in bytes of a thread that executes contracts.
+    pub const EXECUTE_STACK: usize = cmtp_contract::STACK;
+
     /// Whether these options have a key for the checkpoint's log, so that it is trusted without the
     /// node's key list.
     pub fn trusts_log(&self, checkpoint: &SignedCheckpoint) -> bool {
@@ -168,6 +180,7 @@ pub struct Audit {
     policy: Option<Policy>,
     decisions: Option<Decisions>,
     order: Option<WriteChecker>,
+    executor: Option<Executor>,
     max_age: Option<Duration>,
     history: History,
     listed: Listed,
@@ -316,6 +329,7 @@ impl Audit {
             policy,
             decisions,
             order: options.decide.then(WriteChecker::default),
+            executor: (options.execute && !options.log_only).then(Executor::default),
             max_age: options.max_age,
             history,
             listed: Listed::default(),
@@ -474,7 +488,11 @@ impl Audit {
         if let Some(decisions) = &mut self.decisions {
             decisions.check(commit, &mut self.auditor);
         }
-        self.pass_pruned()
+        self.pass_pruned()?;
+        if let Some(executor) = &mut self.executor {
+            executor.take(commit, &mut self.auditor);
+        }
+        Ok(())
     }
 
     fn check_entries(&mut self, entries: &[[u8; Entry::LENGTH]]) -> Result<(), AuditError> {

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
-use cmtp_client::audit::open_journal;
+use cmtp_client::audit::{Executed, execute, open_journal};
 use cmtp_client::{Existing, write_whole};
 use cmtp_spec::limits;
 use cmtp_view::{Exchange, evaluate};
 use serde_json::json;
 
-use crate::commands::audit::execute::execute;
 use crate::commands::contract::with_stack;
 use crate::commands::verify::{self, TrustedNodes, display};
 use crate::exit::{Exit, Failure, Outcome};
@@ -85,7 +84,11 @@ impl Replay {
         if let Some(archive) = &self.archive {
             let replay = &authentic?.replay;
             let journal = open_journal(archive, self.keys.clone()).map_err(Failure::usage)?;
-            return with_stack(|| execute(replay, journal, self.format));
+            return with_stack(|| match execute(replay, journal) {
+                Ok(executed) => self.print_executed(executed),
+                Err(error) if error.is_invalid() => Err(Failure::invalid(error)),
+                Err(error) => Err(Failure::usage(error)),
+            });
         }
         if self.format.json {
             let mut view = display::json(&report, pin);
@@ -99,6 +102,26 @@ impl Replay {
             }
         }
         authentic.map(|_| Exit::Success)
+    }
+
+    fn print_executed(&self, executed: Executed) -> Outcome {
+        let Executed { entry, rows_read, rows_written, is_after_gap, .. } = executed;
+        let source = match is_after_gap {
+            false => "verified against earlier entries",
+            true => "as the node reports them, because earlier entries have expired",
+        };
+        let text = format!(
+            "executed again: the same response and the same changes (entry {entry})\n  \
+             rows written {rows_written}\n  rows read    {rows_read}, {source}\n  {TRUSTED}"
+        );
+        let result = json!({
+            "entry": entry,
+            "rows_written": rows_written,
+            "rows_read": rows_read,
+            "after_gap": is_after_gap,
+        });
+        self.format.print(&text, &result)?;
+        Ok(Exit::Success)
     }
 
     fn print_steps(&self, exchange: &Exchange, color: ColorChoice) -> anyhow::Result<()> {
@@ -141,3 +164,6 @@ fn proceed() -> bool {
     let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut line));
     matches!(read, Ok(1..)) && !line.trim().eq_ignore_ascii_case("q")
 }
+
+const TRUSTED: &str =
+    "earlier entries were trusted, not executed; `cmtp audit verify --execute` checks them";

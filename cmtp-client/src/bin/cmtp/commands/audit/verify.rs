@@ -23,7 +23,7 @@ use cmtp_client::audit::{
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
 use cmtp_client::{Existing, Home, Identity, KnownKeys, without_password, write_whole};
-use cmtp_codec::audit::{Check, Finding, What};
+use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::VerifierKey;
 use cmtp_codec::{PublicKey, Replay, Verified};
@@ -34,7 +34,6 @@ use cmtp_view::{InvalidCause, ProofVerdict};
 use crate::caller::PersonaArgs;
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::{advise_on_keys, check_unpacked, name_files};
-use crate::commands::audit::executor::Executor;
 use crate::commands::audit::verdict;
 use crate::commands::audit::verify::text::TextFormat;
 use crate::commands::contract::with_stack;
@@ -234,7 +233,6 @@ impl Verify {
     ) -> Outcome<AuditReport> {
         let mut audit = self.open(archive, options)?;
         let mut findings = 0;
-        let mut executor = self.execute.then(Executor::default);
         let progress = Progress::new(audit.checkpoint().map(|it| it.untrusted().size));
         let mut summaries = archive
             .map_or_else(|| SummaryCheck::new(Path::new(&self.source)), SummaryCheck::of_archive);
@@ -245,13 +243,9 @@ impl Verify {
         }
         let mut heads = archive.cloned().map(HeadCheck::new);
         loop {
-            let has_more = audit.step_with(|commit, auditor| {
+            let has_more = audit.step_with(|commit, _| {
                 summaries.push(commit);
                 heads.iter_mut().for_each(|heads| heads.push(commit));
-                if let Some(executor) = &mut executor {
-                    auditor.runs(Check::Contracts);
-                    executor.take(commit, auditor);
-                }
             });
             heads.iter_mut().for_each(HeadCheck::end_part);
             audit.unchecked();
@@ -397,6 +391,7 @@ impl Verify {
             });
         }
         options.decide = self.decide;
+        options.execute = self.execute;
         options.max_age = self.max_age;
         options.retained_since = self.since;
         options.erasures = self.erasures;

@@ -1,17 +1,21 @@
-//! `cmtp audit verify --execute`: executes all contract writes of a journal in their order.
+//! Re-execution of all contract writes of a journal, in their order.
+
+mod difference;
+mod history;
+pub(super) mod single;
 
 use std::collections::HashMap;
 
-use cmtp_codec::audit::{Auditor, Finding, UncheckedReason, What};
+use cmtp_codec::audit::{Auditor, Check, Finding, UncheckedReason, What};
 use cmtp_codec::journal::{Commit, Record, read_links};
 use cmtp_codec::{Digest, Link};
 use cmtp_contract::{Changes, Recorded, RecordedError};
 use cmtp_spec::EntryType;
 
-use crate::commands::audit::history::{ContractHistory, Execution};
+use crate::audit::executor::history::{ContractHistory, Execution};
 
 /// Checks each `changes` entry against the execution of its call.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Executor {
     history: ContractHistory,
     /// The index of each call's outcome, by the hash of its signed origin.
@@ -25,6 +29,7 @@ pub(super) struct Executor {
 impl Executor {
     /// [AUD-17] Executes the contract writes of a commit that the auditor has accepted.
     pub(super) fn take(&mut self, commit: &Commit, auditor: &mut Auditor) {
+        auditor.runs(Check::Contracts);
         // [AUD-31] The pruned entries may have written any row.
         if commit.first > self.next {
             self.history.skip();

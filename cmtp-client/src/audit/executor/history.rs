@@ -4,20 +4,29 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::rc::Rc;
+use std::{fmt, mem};
 
 use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, Link, Pattern};
 use cmtp_contract::{
-    Allowance, Changes, Direction, Program, Programs, Recorded, Stop, World, interpreted, rows,
+    Allowance, Changes, Direction, Program, Recorded, Stop, World, interpreted, rows,
 };
 use cmtp_spec::{FieldIndex, SECOND, Status, Step, limits};
+use cmtp_view::printable;
 
-use crate::commands::audit::difference;
-use crate::terminal::printable;
+use crate::audit::executor::difference;
 
 /// Replays `changes` entries in their order.
-#[derive(Default)]
-pub(super) struct ContractHistory(Rc<Tables>);
+#[derive(Clone, Default)]
+pub(super) struct ContractHistory {
+    rows: BTreeMap<Vec<u8>, Bytes>,
+    /// After a gap, the rows that are known to be absent. Any other row that `rows` lacks is
+    /// unknown.
+    removed: Option<HashSet<Vec<u8>>>,
+    /// Modules never change, so they outlast a gap.
+    modules: HashMap<Digest, Bytes>,
+    programs: HashMap<Digest, Program>,
+}
 
 /// The result of executing a recorded call.
 pub(super) enum Execution {
@@ -33,35 +42,28 @@ pub(super) enum Execution {
     MissingCode,
 }
 
-#[derive(Default)]
-struct Tables {
-    rows: RefCell<BTreeMap<Vec<u8>, Bytes>>,
-    /// After a gap, the rows that are known to be absent. Any other row that `rows` lacks is
-    /// unknown.
-    removed: RefCell<Option<HashSet<Vec<u8>>>>,
-    /// Whether the running call depends on an unknown row.
+/// The world of one running call. It holds the history until the call ends.
+struct CallWorld {
+    history: RefCell<ContractHistory>,
+    /// Whether the call depends on an unknown row.
     has_assumed: Cell<bool>,
-    /// Modules never change, so they outlast a gap.
-    modules: RefCell<HashMap<Digest, Bytes>>,
-    programs: Programs,
-    /// The State values of the running call.
-    state: RefCell<BTreeMap<String, Option<String>>>,
+    /// The State values of the call.
+    state: BTreeMap<String, Option<String>>,
 }
 
 impl ContractHistory {
     /// Applies an entry's writes.
-    pub(super) fn apply(&self, written: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
-        let (mut rows, mut removed) = (self.0.rows.borrow_mut(), self.0.removed.borrow_mut());
+    pub(super) fn apply(&mut self, written: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
         for (key, value) in written {
             match (rows::of_code(&key), value) {
                 (Some(digest), module) => {
                     let module = module.filter(|module| Digest::of(module) == digest);
-                    self.0.modules.borrow_mut().extend(module.map(|module| (digest, module)));
+                    self.modules.extend(module.map(|module| (digest, module)));
                 }
-                (None, Some(value)) => drop(rows.insert(key, value)),
+                (None, Some(value)) => drop(self.rows.insert(key, value)),
                 (None, None) => {
-                    rows.remove(&key);
-                    if let Some(removed) = &mut *removed {
+                    self.rows.remove(&key);
+                    if let Some(removed) = &mut self.removed {
                         removed.insert(key);
                     }
                 }
@@ -70,18 +72,18 @@ impl ContractHistory {
     }
 
     /// Passes an entry that can't be read, and so may have changed any row.
-    pub(super) fn skip(&self) {
-        self.0.rows.take();
-        self.0.removed.replace(Some(HashSet::new()));
+    pub(super) fn skip(&mut self) {
+        self.rows.clear();
+        self.removed = Some(HashSet::new());
     }
 
-    pub(super) fn has_gap(&self) -> bool {
-        self.0.removed.borrow().is_some()
+    pub(super) const fn has_gap(&self) -> bool {
+        self.removed.is_some()
     }
 
     /// [CON-17] Executes the call in `links` and compares the result. It does not apply `changes`.
     pub(super) fn execute(
-        &self,
+        &mut self,
         links: &[Link],
         call: &Recorded<'_>,
         changes: &Changes,
@@ -101,11 +103,12 @@ impl ContractHistory {
         if admitted > not_after || call.context.time > latest_start {
             return Execution::Differs("the call ran after its not-after".to_owned());
         }
-        self.0.has_assumed.set(false);
-        self.adopt_unknown_rows(changes);
-        self.0.state.replace(call.state.clone());
+        let has_assumed = Cell::new(self.adopt_unknown_rows(changes));
+        let history = RefCell::new(mem::take(self));
+        let world = Rc::new(CallWorld { history, has_assumed, state: call.state.clone() });
         let again =
-            cmtp_contract::run(self.0.clone(), &call.request, call.context, Allowance::AUDITOR);
+            cmtp_contract::run(world.clone(), &call.request, call.context, Allowance::AUDITOR);
+        *self = world.history.take();
         let difference = match again {
             Ok(again) => difference::first(call.assemble, changes, &again),
             Err(stop) if stop.is_limit() => return Execution::Limit(stop),
@@ -118,51 +121,57 @@ impl ContractHistory {
         };
         match difference {
             Some(text) => Execution::Differs(printable(&text)),
-            None if self.0.has_assumed.get() => Execution::SameAfterGap,
+            None if world.has_assumed.get() => Execution::SameAfterGap,
             None => Execution::Same,
         }
     }
 
     /// After a gap, trusts the node's value of a row the first time that a call reads it.
-    fn adopt_unknown_rows(&self, changes: &Changes) {
-        let Some(removed) = &*self.0.removed.borrow() else { return };
-        let mut rows = self.0.rows.borrow_mut();
+    /// Returns whether there was such a row.
+    fn adopt_unknown_rows(&mut self, changes: &Changes) -> bool {
+        let Some(removed) = &self.removed else { return false };
+        let known = self.rows.len();
         for (key, value) in changes.read.iter().filter(|(key, _)| !removed.contains(*key)) {
-            rows.entry(key.clone()).or_insert_with(|| {
-                self.0.has_assumed.set(true);
-                value.clone()
-            });
+            self.rows.entry(key.clone()).or_insert_with(|| value.clone());
         }
+        self.rows.len() > known
     }
 }
 
-impl World for Tables {
+impl fmt::Debug for ContractHistory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ContractHistory").finish_non_exhaustive()
+    }
+}
+
+impl World for CallWorld {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
+        let history = self.history.borrow();
         let Some(digest) = rows::of_code(key) else {
-            let value = self.rows.borrow().get(key).cloned();
-            if value.is_none() && self.removed.borrow().as_ref().is_some_and(|it| !it.contains(key))
-            {
+            let value = history.rows.get(key).cloned();
+            if value.is_none() && history.removed.as_ref().is_some_and(|it| !it.contains(key)) {
                 self.has_assumed.set(true);
             }
             return Ok(value);
         };
-        match self.modules.borrow().get(&digest) {
-            None if self.removed.borrow().is_some() => Err(Stop::new(Status::ERASED, "no module")),
+        match history.modules.get(&digest) {
+            None if history.has_gap() => Err(Stop::new(Status::ERASED, "no module")),
             module => Ok(module.cloned()),
         }
     }
 
     fn first(&self, keys: Range<&[u8]>, direction: Direction) -> Result<Option<Vec<u8>>, Stop> {
+        let history = self.history.borrow();
         // After a gap, a scan may pass over rows that the auditor does not know.
-        if self.removed.borrow().is_some() {
+        if history.has_gap() {
             self.has_assumed.set(true);
         }
-        let (rows, keys) = (self.rows.borrow(), keys.start.to_vec()..keys.end.to_vec());
-        Ok(direction.first(rows.range(keys)).map(|(key, _)| key.clone()))
+        let keys = keys.start.to_vec()..keys.end.to_vec();
+        Ok(direction.first(history.rows.range(keys)).map(|(key, _)| key.clone()))
     }
 
     fn state(&self, key: &str) -> Result<Option<Bytes>, Stop> {
-        Ok(self.state.borrow().get(key).cloned().flatten().map(Bytes::from))
+        Ok(self.state.get(key).cloned().flatten().map(Bytes::from))
     }
 
     /// The journal holds no scopes, and `--policies` checks the policies.
@@ -179,6 +188,11 @@ impl World for Tables {
         digest: Digest,
         code: &dyn Fn() -> Result<Bytes, Stop>,
     ) -> Result<Program, Stop> {
-        self.programs.get_or_load(digest, || interpreted::load(&code()?))
+        if let Some(program) = self.history.borrow().programs.get(&digest) {
+            return Ok(program.clone());
+        }
+        let program = interpreted::load(&code()?)?;
+        self.history.borrow_mut().programs.insert(digest, program.clone());
+        Ok(program)
     }
 }
