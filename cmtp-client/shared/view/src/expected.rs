@@ -53,10 +53,10 @@ impl ExpectedRequest<'_> {
     /// [`Mismatch`] names the first difference.
     pub fn check_message(&self, message: &Message) -> Result<(), Mismatch> {
         let origin = message.links.first().and_then(Link::layer);
-        let origin = origin.ok_or_else(|| Mismatch::other("the file withholds the request"))?;
+        let origin = origin.ok_or(Mismatch::Withheld("the request"))?;
         // A withheld field has no name, so it could be any field.
         if origin.private.iter().any(|it| matches!(it, Private::Withheld(_))) {
-            return Err(Mismatch::other("the file withholds a field of the request"));
+            return Err(Mismatch::Withheld("a field of the request"));
         }
         let meaning = self.asked.meaning(message, self.path_method())?;
         let api = HttpRequest::with_path(&message.links);
@@ -151,6 +151,9 @@ pub enum Mismatch {
     /// A field of the description can't be part of this exchange.
     #[error(transparent)]
     Field(#[from] BadField),
+    /// The file lacks this part, which the comparison needs.
+    #[error("the file withholds {0}")]
+    Withheld(&'static str),
     /// Any other difference.
     #[error("{0}")]
     Other(String),
@@ -159,8 +162,7 @@ pub enum Mismatch {
 impl Mismatch {
     /// Returns whether the file lacks a part that the comparison needs, so the request may be the same.
     pub const fn is_withheld(&self) -> bool {
-        // A variant of its own would break the programs that match this enum.
-        matches!(self, Self::Other(cause) if matches!(cause.as_bytes().first_chunk(), Some(b"the file withholds")))
+        matches!(self, Self::Withheld(_))
     }
 
     fn other(cause: impl Into<String>) -> Self {

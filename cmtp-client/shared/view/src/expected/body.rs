@@ -30,7 +30,7 @@ impl ExpectedBody {
 /// `expected` is `None` for a request without a body.
 pub(super) fn check(expected: Option<ExpectedBody>, message: &Message) -> Result<(), Mismatch> {
     let origin = message.links.first().and_then(Link::layer);
-    let origin = origin.ok_or_else(|| Mismatch::other("the file withholds the request"))?;
+    let origin = origin.ok_or(Mismatch::Withheld("the request"))?;
     if origin.has(LayerFlags::BODY_UNREAD) {
         return Err(Mismatch::other("the node did not read the request's body"));
     }
@@ -38,7 +38,7 @@ pub(super) fn check(expected: Option<ExpectedBody>, message: &Message) -> Result
         (Body::Absent, None) => None,
         (Body::Present { data, .. }, None) => Some(ExpectedBody::of(data)),
         (Body::Withheld(_), None) => {
-            return Err(Mismatch::other("the file withholds the request's body"));
+            return Err(Mismatch::Withheld("the request's body"));
         }
         (Body::Absent, Some(input)) => Some(ExpectedBody(total(&input)?)),
         (_, Some(_)) => return Err(Mismatch::other("the request had both a body and input")),
@@ -63,10 +63,8 @@ pub(super) fn check(expected: Option<ExpectedBody>, message: &Message) -> Result
 
 /// [DUP-11] The recorded input may be only the start of a body.
 fn total(input: &Input<'_>) -> Result<Total, Mismatch> {
-    input.total().ok_or_else(|| {
-        Mismatch::other(match input.has_last_piece() {
-            true => "the file withholds part of the input, and also its length and SHA-256",
-            false => "the input has no last piece, so the file proves no whole body",
-        })
+    input.total().ok_or_else(|| match input.has_last_piece() {
+        true => Mismatch::Withheld("part of the input, and also its length and SHA-256"),
+        false => Mismatch::other("the input has no last piece, so the file proves no whole body"),
     })
 }

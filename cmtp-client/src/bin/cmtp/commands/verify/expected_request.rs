@@ -251,7 +251,7 @@ pub(super) fn with_advice(mismatch: &Mismatch) -> String {
         }
         Mismatch::SecretHeader(_) => format!("{mismatch}; remove this -H"),
         Mismatch::Caller(caller) => format!("{mismatch}; if that is expected, pass: --by {caller}"),
-        Mismatch::Field(_) | Mismatch::Other(_) => mismatch.to_string(),
+        Mismatch::Field(_) | Mismatch::Withheld(_) | Mismatch::Other(_) => mismatch.to_string(),
     }
 }
 
