@@ -1,77 +1,30 @@
 //! Encoding, decoding and verification of CMTP messages.
 //!
-//! A message is a hash chain of [`Layer`]s, one per processing step, closed by a [`Seal`]. This
-//! example builds a message, parses it and verifies it:
-//!
-//! ```
-//! use cmtp_codec::*;
-//! use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step};
-//!
-//! // A real peer chooses its key, its salts and each ID at random.
-//! let caller = SigningKey::from_seed(&[1; 32])?;
-//! let node = SigningKey::from_seed(&[2; 32])?;
-//! let id = 0x01a0c435_f000_7000_8000_000000000001_u128.to_be_bytes(); // a UUIDv7
-//! let time = 1_790_000_000_000_000; // microseconds since 1970
-//!
-//! // The caller signs its request, and the node appends a layer for each step.
-//! let mut origin = Layer::new(Step::ORIGIN, caller.public(), time, Salt([1; 16]))
-//!     .with_public(Field::bytes(FieldIndex::MESSAGE_ID, id.to_vec()))
-//!     .with_public(Field::key(FieldIndex::AUDIENCE, node.public()))
-//!     .with_public(Field::bytes(FieldIndex::TARGET, "0xS:shop:price"))
-//!     .with_public(Field::number(FieldIndex::NOT_AFTER, time + 30_000_000));
-//! let admit = Layer::new(Step::ADMIT, node.public(), time, Salt([2; 16]));
-//! let serve = Layer::new(Step::SERVE, node.public(), time, Salt([3; 16]))
-//!     .with_status(Status::OK)
-//!     .with_body(Salt([4; 16]), "12 EUR");
-//! let mut chain = Chain::default();
-//! chain.append_signed(&mut origin, &caller)?;
-//! chain.append(&admit)?;
-//! chain.append(&serve)?;
-//!
-//! // The node seals the chain, and signs a receipt for it.
-//! let mut seal = Seal::new(node.public(), chain.seal(&node.public()));
-//! let entry = Entry {
-//!     entry_type: EntryType::EXCHANGE, opcode: Opcode::S, flags: EntryFlags(0),
-//!     status: Status::OK, layers: chain.length(), time, message_id: id, seal: seal.hash,
-//! };
-//! let statement = Statement {
-//!     log_origin: "example/log".into(), first_index: Some(0), count: 1, root: entry.leaf(),
-//!     mode: JournalMode::WAL, time, merge_delay: 0,
-//! };
-//! seal.receipt = Some(Receipt {
-//!     signature: statement.sign(&node), statement, entry_type: entry.entry_type,
-//!     opcode: entry.opcode, entry_flags: entry.flags, message_id: id, offset: 0, path: vec![],
-//! });
-//! seal.keys = Some(KeyList::sign_single(&node));
-//! let links = [origin, admit, serve].map(Link::Layer).into();
-//! let mut file = Message { links, interims: vec![], seal }.to_stored().to_vec();
-//!
-//! // Anyone who knows the node's public key can parse and verify the file.
-//! let replay = Unverified::from_stored(file.clone())?.verify(Some(&node.public()))?;
-//! assert_eq!(replay.verdict, Verdict::Authentic);
-//!
-//! // With another price, verification fails.
-//! let price = file.windows(6).position(|bytes| bytes == b"12 EUR").unwrap();
-//! file[price] = b'9';
-//! assert!(Unverified::from_stored(file)?.verify(Some(&node.public())).is_err());
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! A real admit layer also binds the request to its token and connection, as in `examples/make.rs`.
-//!
 //! This crate is sans-IO. It uses no sockets, files, tasks or clocks: the caller supplies bytes and
-//! timestamps, and receives values. It also makes no access decisions, which are left to the node.
+//! timestamps, and receives values. It makes no access decisions, which are left to the node. Of
+//! CMTP's crates, it depends only on `cmtp-spec`.
 //!
-//! # Entry points
+//! This example verifies a saved response against the public key of its node:
 //!
-//! - **Decoding.** A [`FrameReader`] splits a byte stream into [`Frame`]s, and an [`Assembler`]
-//!   combines them into layers and seals.
-//! - **Encoding.** Build a [`Layer`] and append it to a [`Chain`], which hashes it, optionally
-//!   signs it, and computes the seal hash.
-//! - **Verification.** An [`Unverified`] [`Message`] becomes a [`Verified`] [`Replay`] with a
-//!   [`Verdict`]. A [`Verifier`] does the same incrementally, as the parts of a message arrive.
-//! - **Targets and tokens.** An [`Fqmn`] names a target, and [`token`] parses the caller's JWT.
-//! - **NATS.** An [`Envelope`] carries a [`BusRequest`] to a service and a [`BusAnswer`] back.
+//! ```no_run
+//! # use cmtp_codec::{PublicKey, Unverified, Verdict};
+//! # fn example(node: PublicKey) -> Result<(), Box<dyn std::error::Error>> {
+//! let message = Unverified::from_stored(std::fs::read("response.cmtp")?)?;
+//! let replay = message.verify(Some(&node))?;
+//! assert_eq!(replay.verdict, Verdict::Authentic);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Where to start
+//!
+//! - [`Unverified`] holds a decoded message. Verification turns it into a [`Verified`] [`Replay`] with
+//!   a [`Verdict`].
+//! - [`Message`] is one exchange: a hash chain of layers, closed by a [`Seal`]. Its example builds
+//!   and signs one.
+//! - [`Layer`] records one processing step, with its fields and its body.
+//!
+//! For a message that is still arriving, see [`FrameReader`], [`Assembler`] and [`Verifier`].
 //!
 //! # Notation
 //!
