@@ -28,7 +28,9 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
         return copy_data(data, to, 0);
     }
     if !is_node_running(data)? {
-        return Ok(BackedUp { may_be_behind: true, ..copy_data(data, to, 0)? });
+        let mut backed_up = copy_data(data, to, 0)?;
+        backed_up.may_be_behind = true;
+        return Ok(backed_up);
     }
     if let Some(damage) = recorded_damage(data) {
         return Err(BackupError::Lag(LagError::Damaged { damage }));

@@ -110,7 +110,7 @@ impl Joiner {
     }
 
     /// Returns a server that responds to every HTTP request with 503 and the reasons for waiting.
-    /// `hosts` are as in [`Http::with_hosts`](crate::Http::with_hosts).
+    /// `hosts` are as in [`Http::with_hosts`](crate::listeners::monitoring::Http::with_hosts).
     pub fn serve_http(
         &self,
         listener: TcpListener,

@@ -68,7 +68,7 @@ pub struct BackedUp {
     pub(crate) tree: Mark,
 }
 
-/// Copies the data directory for [`crate::back_up`]. Fails if the copy would have fewer than
+/// Copies the data directory for `back_up`. Fails if the copy would have fewer than
 /// `entries_min` entries.
 pub(crate) fn copy_data(data: &Path, to: &Path, entries_min: u64) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
