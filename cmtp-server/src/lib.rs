@@ -40,6 +40,8 @@ pub mod fleet;
 mod gateway;
 mod limits;
 mod listeners;
+#[doc(hidden)]
+pub mod miner;
 mod node;
 mod node_keys;
 mod pipeline;

@@ -1,40 +1,18 @@
 //! `cmtpd mine`.
 
-mod cursor;
-mod drain;
-mod events;
-mod order;
-mod outcome;
-mod parse;
-mod records;
-mod report;
-mod rotation;
-mod saved_position;
-mod send;
-mod source;
-mod tail;
-
 use std::process::ExitCode;
-use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::ensure;
 use clap::Args;
-use cmtp_client::program::Shutdown;
 use cmtp_codec::Scope;
-use tokio::sync::mpsc;
+use cmtp_server::miner::{Counts, Ending, Options, Queue, Summary};
+use cmtp_server::{MINED, MINED_LOST};
+use serde_json::json;
 
 use crate::data::Data;
 use crate::grant::patterns;
-use crate::mine::drain::Drain;
-use crate::mine::outcome::{Miner, Outcomes};
-use crate::mine::report::Report;
-use crate::mine::saved_position::SavedPosition;
-use crate::mine::send::Sender;
-use crate::mine::source::{Plan, Source};
-use crate::operator::{self, Access, NO_NODE};
-use crate::output::Output;
+use crate::operator::{self, NO_NODE};
+use crate::output::{Output, print_json};
 use crate::terminal::note;
 
 /// Send the requests in a file, pipe or channel, and publish the outcome of each.
@@ -119,89 +97,62 @@ pub(crate) struct Mine {
 
 impl Mine {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
-        let outcomes = Outcomes::on(&self.outcomes)?;
+        let queue = Queue::find(&self.queue, &self.outcomes)?;
         let default_scope = ["0xS:**", "0xR:**"].map(str::to_owned);
         let read = if self.scope.is_empty() { &default_scope[..] } else { &self.scope };
-        let source = Source::find(&self.queue)?;
-        let mut channels = vec![outcomes.followed.target().to_owned()];
-        if let Source::Events(channel) = &source {
-            ensure!(
-                *channel != outcomes.followed,
-                "the outcomes would be read as requests; choose another channel with --outcomes"
-            );
-            channels.push(channel.target().to_owned());
-        }
         let lines_scope = Scope::new(patterns("--read", read)?, patterns("--write", &self.write)?)?;
-        let published = [outcomes.published.target().to_owned()];
-        let own_scope =
-            Scope::new(patterns("--read", &channels)?, patterns("--write", &published)?)?;
+        let own_scope = Scope::new(
+            patterns("--read", &queue.read_targets())?,
+            patterns("--write", &[queue.write_target()])?,
+        )?;
         let data = self.data.directory()?;
         if !operator::is_running(&data)? {
             return Ok(ExitCode::from(NO_NODE));
         }
+        let options = Options {
+            positions: data.join(MINED),
+            lost_marker: data.join(MINED).join(MINED_LOST),
+            data,
+            connect: operator::channel,
+            lines_scope,
+            own_scope,
+            allows_deletes: self.deletes,
+            concurrency: self.concurrency.into(),
+            timeout: Duration::from_secs(self.timeout),
+            follow: self.follow,
+            from: self.from,
+            is_complete: self.complete,
+            is_ordered: !self.unordered,
+            keeps_bodies: self.bodies,
+            note: |text| note(text),
+        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            let mut shutdown = Shutdown::listen()?;
-            let saved = SavedPosition::open(&data, &source.saved_names())?;
-            let lost = data.join(cmtp_server::MINED).join(cmtp_server::MINED_LOST);
-            ensure!(
-                self.from.is_some() || !saved.is_saved() || saved.last().is_some() || !lost.exists(),
-                "a restore from an archive has lost any position in {}; pass --from with the line after the last \
-                 outcome, or 1 for a new queue. Once all queues are resumed, delete {}",
-                source.name(),
-                lost.display()
-            );
-            let access = Arc::new(Access::new(&data, own_scope)?);
-            let timeout = Duration::from_secs(self.timeout);
-            let lines = Rc::new(Sender {
-                access: Access::new(&data, lines_scope)?,
-                timeout,
-                keeps_bodies: self.bodies,
-                allows_deletes: self.deletes,
-            });
-            let name = source.name();
-            let miner =
-                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &name, &saved);
-            let result = match shutdown.or(miner).await {
-                Ok(Ok(miner)) => {
-                    let (sender, inputs) = mpsc::channel(1);
-                    let mut report = Report::new(source.size().filter(|_| !self.follow));
-                    source.read(self.plan(&saved), Arc::clone(&access), sender);
-                    let drain = Drain::new(miner, saved, self.concurrency.into(), !self.unordered);
-                    let result = drain.run(inputs, &mut report, &mut shutdown).await;
-                    let is_incomplete = self.strict && !report.is_clean();
-                    let printed = report.finish(self.output);
-                    result.and_then(|signal| printed.map(|()| (signal, is_incomplete)))
-                }
-                Ok(Err(error)) => Err(error),
-                Err(signal) => Ok((Some(signal), false)),
-            };
-            let close =
-                async { tokio::join!(lines.close(), async { access.channel().close().await }) };
-            let _node_is_gone = tokio::time::timeout(CLOSE_TIMEOUT, close).await;
-            Ok(match result? {
-                (Some(signal), _) => {
-                    note(format_args!("stopped by {signal}"));
-                    ExitCode::from(signal.exit_code())
-                }
-                (None, true) => ExitCode::from(INCOMPLETE),
-                (None, false) => ExitCode::SUCCESS,
-            })
+        let mining = queue.mine(options, |summary| print_summary(summary, self.output));
+        Ok(match runtime.block_on(mining)? {
+            Ending::Stopped(signal) => {
+                note(format_args!("stopped by {signal}"));
+                ExitCode::from(signal.exit_code())
+            }
+            Ending::Finished(summary) if self.strict && summary.has_warned => {
+                ExitCode::from(INCOMPLETE)
+            }
+            Ending::Finished(_) => ExitCode::SUCCESS,
         })
     }
+}
 
-    fn plan(&self, saved: &SavedPosition) -> Plan {
-        Plan {
-            unfinished: saved.unfinished(),
-            last: saved.last(),
-            from: self.from,
-            follow: self.follow,
-            is_complete: self.complete,
-        }
+/// Prints the totals on standard error, or with `--json` on standard output.
+fn print_summary(summary: Summary, output: Output) -> anyhow::Result<()> {
+    if !output.is_json() {
+        note(summary.counts);
+        return Ok(());
     }
+    let Counts { succeeded, failed, invalid, already_done } = summary.counts;
+    print_json(&json!({
+        "succeeded": succeeded, "failed": failed, "invalid": invalid,
+        "already_done": already_done, "warned": summary.has_warned,
+    }))
 }
 
 /// The exit code of `--strict`.
 const INCOMPLETE: u8 = 4;
-/// Time allowed for the node to confirm that a connection is closed.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,19 +1,16 @@
 //! Operator requests to a running node, authenticated by its root key or as its own persona.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use cmtp_base::clock;
-use cmtp_client::{
-    Answer, Channel, ChannelError, Client, ClientConfig, Connection, Identity, Request, Trust,
-};
+use cmtp_client::{Answer, Channel, Client, ClientConfig, Connection, Identity, Request, Trust};
 use cmtp_codec::{Fqmn, Pattern, Scope};
 use cmtp_server::{Grant, JOURNAL, NodeKeys, is_in_use};
-use cmtp_spec::{Status, binding, limits};
-use parking_lot::Mutex;
+use cmtp_spec::{binding, limits};
 
 use crate::address_file;
 use crate::root::Root;
@@ -113,72 +110,8 @@ fn client(
     Ok(Client::new(ClientConfig { token, ..ClientConfig::new(Arc::new(identity)) })?)
 }
 
-/// A channel to the node on a data directory, as the node's own persona. It renews its token.
-pub(crate) struct Access {
-    data: PathBuf,
-    scope: Scope,
-    /// The channel and its creation time, by the wall clock that tokens expire by.
-    channel: Mutex<(Channel, SystemTime)>,
-}
-
-impl Access {
-    pub(crate) fn new(data: &Path, scope: Scope) -> anyhow::Result<Self> {
-        let channel = Mutex::new((connect(data, &scope)?, SystemTime::now()));
-        Ok(Self { data: data.to_owned(), scope, channel })
-    }
-
-    /// Returns a channel whose token is valid for several more minutes.
-    pub(crate) fn channel(&self) -> Channel {
-        let mut current = self.channel.lock();
-        // Renewal fails while the node restarts. The previous token is still valid then.
-        if current.1.elapsed().is_ok_and(|it| it > RENEW_AFTER)
-            && let Ok(channel) = connect(&self.data, &self.scope)
-        {
-            *current = (channel, SystemTime::now());
-        }
-        current.0.clone()
-    }
-
-    /// Sends a request, and retries briefly if the node rejects the token.
-    pub(crate) async fn call(&self, request: Request) -> Result<Answer, ChannelError> {
-        let mut token_retry = TokenRetry::default();
-        loop {
-            let response = self.channel().call(request.clone()).await?;
-            if !token_retry.should_retry(self, response.status()).await {
-                return Ok(response);
-            }
-        }
-    }
-}
-
-/// Retry state for rejected tokens: the times of the first and the latest rejection.
-///
-/// A rejection may be temporary. The node may not have loaded the latest keys yet. The token may
-/// also have expired during a request or handshake, as after a clock change or a suspend.
-#[derive(Default)]
-pub(crate) struct TokenRetry(Option<(Instant, Instant)>);
-
-impl TokenRetry {
-    /// Returns whether to retry after `status`. If so, the next call gets a new channel and token.
-    pub(crate) async fn should_retry(&mut self, access: &Access, status: Status) -> bool {
-        if status != Status::TOKEN_INVALID {
-            return false;
-        }
-        let now = Instant::now();
-        // A rejection after a quiet period starts a new retry window.
-        let ongoing = self.0.filter(|(_, last)| now - *last < KEY_RELOAD_TIMEOUT);
-        let first = ongoing.map_or(now, |(first, _)| first);
-        self.0 = Some((first, now));
-        if now - first > KEY_RELOAD_TIMEOUT {
-            return false;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        access.channel.lock().1 = UNIX_EPOCH;
-        true
-    }
-}
-
-fn connect(data: &Path, scope: &Scope) -> anyhow::Result<Channel> {
+/// Returns a channel to the node on `data` as its own persona, with a token of the longest lifetime.
+pub(crate) fn channel(data: &Path, scope: &Scope) -> anyhow::Result<Channel> {
     let (address, keys) = (address_file::read(data)?, NodeKeys::load_or_create(data)?);
     let client = client(&keys, keys.identity()?, scope.clone(), LIFETIME_MAX)?;
     let trust = Trust::Pinned(keys.public());
@@ -282,5 +215,3 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LIFETIME_PER_CALL: Duration = Duration::from_secs(60);
 /// Maximum lifetime of a token.
 const LIFETIME_MAX: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX);
-/// Age at which [`Access`] replaces its token.
-const RENEW_AFTER: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX / 3 * 2);

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Seek};
 use std::mem;
 
-use cmtp_client::text::{Line, LineFault, LineReader};
+use cmtp_base::text::{Line, LineFault, LineReader};
 
-use crate::mine::parse::{Command, Invalid, Layout, is_blank};
-use crate::mine::source::QueuePosition;
+use crate::miner::parse::{Command, Invalid, Layout, is_blank};
+use crate::miner::source::QueuePosition;
 
 /// One entry of a queue. Each gets one outcome.
 pub(super) struct Record {

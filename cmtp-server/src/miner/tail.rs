@@ -18,13 +18,13 @@ use aws_lc_rs::digest::Context;
 use cmtp_base::platform::has_writer;
 use serde::{Deserialize, Serialize};
 
-use crate::mine::cursor::{self, Fingerprint, Prefix, Samples, TAIL, read_range, tail_hash};
-use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::rotation::{FileId, Rotated, RotationHistory, Stamp, changed, nanos};
-use crate::mine::saved_position::Span;
-use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition, deliver};
-use crate::mine::tail::leave::Leaving;
-use crate::mine::tail::locate::Role;
+use crate::miner::cursor::{self, Fingerprint, Prefix, Samples, TAIL, read_range, tail_hash};
+use crate::miner::records::{End, Next, Record, Records};
+use crate::miner::rotation::{FileId, Rotated, RotationHistory, Stamp, changed, nanos};
+use crate::miner::saved_position::Span;
+use crate::miner::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition, deliver};
+use crate::miner::tail::leave::Leaving;
+use crate::miner::tail::locate::Role;
 
 /// The state that is saved with a position in a file.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use cmtp_base::platform::has_writer;
 
-use crate::mine::cursor::{self, Fingerprint, Samples, tail_hash};
-use crate::mine::records::End;
-use crate::mine::rotation::{Rotated, RotationHistory, Stamp};
-use crate::mine::source::{Input, QueuePosition, deliver};
-use crate::mine::tail::locate::Role;
-use crate::mine::tail::{ABANDONED, FileTail, Poll, age};
+use crate::miner::cursor::{self, Fingerprint, Samples, tail_hash};
+use crate::miner::records::End;
+use crate::miner::rotation::{Rotated, RotationHistory, Stamp};
+use crate::miner::source::{Input, QueuePosition, deliver};
+use crate::miner::tail::locate::Role;
+use crate::miner::tail::{ABANDONED, FileTail, Poll, age};
 
 /// The state of the files while the miner waits for a rotation or a rewrite to finish.
 pub(super) struct Leaving {

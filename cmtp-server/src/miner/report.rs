@@ -1,20 +1,21 @@
-//! Progress, warnings and the summary, on standard error.
+//! Progress, warnings and the counts of outcomes.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use cmtp_client::printable;
-use cmtp_client::program::Progress;
-use serde_json::json;
+use cmtp_base::program::Progress;
+use cmtp_view::printable;
+use cmtp_view::value::count;
 
-use crate::amounts::count;
-use crate::mine::outcome::Outcome;
-use crate::mine::source::QueuePosition;
-use crate::output::{Output, print_json};
-use crate::terminal::note;
+use crate::miner::outcome::Outcome;
+use crate::miner::source::QueuePosition;
+
+/// A function that prints a diagnostic line.
+pub type Note = fn(&dyn fmt::Display);
 
 /// Outcome counts and their progress display.
 pub(super) struct Report {
+    note: Note,
     /// Started with the first outcome, because only then the amount of work is known.
     bar: Option<Progress>,
     /// The length of the file, unless it may still grow.
@@ -28,18 +29,33 @@ pub(super) struct Report {
     doubts: Vec<&'static str>,
 }
 
-#[derive(Default)]
-struct Counts {
-    succeeded: u64,
-    failed: u64,
-    invalid: u64,
-    already_done: u64,
+/// The number of lines with each kind of outcome.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    /// Requests that succeeded.
+    pub succeeded: u64,
+    /// Requests that failed or timed out.
+    pub failed: u64,
+    /// Lines that are not requests.
+    pub invalid: u64,
+    /// Lines whose outcome an earlier run has published.
+    pub already_done: u64,
+}
+
+/// The totals of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Summary {
+    /// The lines that were processed.
+    pub counts: Counts,
+    /// Whether there was a warning.
+    pub has_warned: bool,
 }
 
 impl Report {
-    pub(super) fn new(size: Option<u64>) -> Self {
+    pub(super) fn new(size: Option<u64>, note: Note) -> Self {
         let (now, counts) = (Instant::now(), Counts::default());
         Self {
+            note,
             bar: None,
             size,
             range: None,
@@ -94,14 +110,9 @@ impl Report {
 
     pub(super) fn note(&self, text: impl fmt::Display) {
         match &self.bar {
-            Some(bar) => bar.suspend(|| note(text)),
-            None => note(text),
+            Some(bar) => bar.suspend(|| (self.note)(&text)),
+            None => (self.note)(&text),
         }
-    }
-
-    /// Returns whether there was no warning.
-    pub(super) const fn is_clean(&self) -> bool {
-        !self.has_warned
     }
 
     /// Updates the bar on a terminal. Elsewhere, prints a line each minute.
@@ -112,23 +123,15 @@ impl Report {
         let text = || format!("{}, {rate:.0}/s", self.counts);
         bar.update(furthest - first, text);
         if !bar.is_visible() && self.logged.elapsed() >= Duration::from_secs(60) {
-            note(text());
+            (self.note)(&text());
             self.logged = Instant::now();
         }
     }
 
-    /// Prints the summary. With `--json` it goes to standard output.
-    pub(super) fn finish(self, output: Output) -> anyhow::Result<()> {
+    /// Removes the progress display, and returns the totals.
+    pub(super) fn finish(self) -> Summary {
         drop(self.bar);
-        if !output.is_json() {
-            note(self.counts);
-            return Ok(());
-        }
-        let Counts { succeeded, failed, invalid, already_done } = self.counts;
-        print_json(&json!({
-            "succeeded": succeeded, "failed": failed, "invalid": invalid,
-            "already_done": already_done, "warned": self.has_warned,
-        }))
+        Summary { counts: self.counts, has_warned: self.has_warned }
     }
 }
 

@@ -4,19 +4,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use cmtp_client::program::{Shutdown, StopSignal};
+use cmtp_base::program::{Shutdown, StopSignal};
+use cmtp_view::value::count;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
-use crate::amounts::count;
-use crate::mine::order::{Claim, Schedule};
-use crate::mine::outcome::{Miner, Outcome};
-use crate::mine::records::Record;
-use crate::mine::report::Report;
-use crate::mine::saved_position::{SavedPosition, StartedSpan};
-use crate::mine::source::{Input, QueuePosition};
+use crate::miner::order::{Claim, Schedule};
+use crate::miner::outcome::{Miner, Outcome};
+use crate::miner::records::Record;
+use crate::miner::report::Report;
+use crate::miner::saved_position::{SavedPosition, StartedSpan};
+use crate::miner::source::{Input, QueuePosition};
 
 /// A loop that processes every record of a source.
 pub(super) struct Drain {

@@ -9,8 +9,8 @@ use cmtp_codec::Digest;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::source::QueuePosition;
+use crate::miner::records::{End, Next, Record, Records};
+use crate::miner::source::QueuePosition;
 
 /// Hashes of the bytes before a position.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,8 @@ use cmtp_client::{ChannelError, Request};
 use cmtp_spec::{Retry, Status};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::mine::outcome::REPLAY_WINDOW;
-use crate::operator::{Access, TokenRetry};
+use crate::miner::access::{Access, TokenRetry};
+use crate::miner::outcome::REPLAY_WINDOW;
 
 /// The connection that lines are sent on.
 pub(super) struct Sender {

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
-use cmtp_client::{Existing, write_whole};
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::Digest;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::mine::records::Record;
-use crate::mine::source::QueuePosition;
-use crate::mine::tail::FileState;
+use crate::miner::records::Record;
+use crate::miner::source::QueuePosition;
+use crate::miner::tail::FileState;
 
 /// Records that were read together. Earlier releases did not save the members after `left`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -75,14 +75,13 @@ pub(super) struct StartedSpan {
 }
 
 impl SavedPosition {
-    /// Locks a queue against other miners, and loads the latest position that was saved under any
-    /// of its `names`.
-    pub(super) fn open(data: &Path, names: &[String]) -> anyhow::Result<Self> {
-        let directory = data.join(cmtp_server::MINED);
+    /// Locks a queue against other miners, and loads the latest position that was saved in
+    /// `directory` under any of its `names`.
+    pub(super) fn open(directory: &Path, names: &[String]) -> anyhow::Result<Self> {
         let context = || directory.display().to_string();
         let (mut files, mut locks) = (Vec::new(), Vec::new());
         for name in names {
-            fs::create_dir_all(&directory).with_context(context)?;
+            fs::create_dir_all(directory).with_context(context)?;
             let digest = HEXLOWER.encode(&Digest::of(name.as_bytes()).0);
             let lock =
                 File::create(directory.join(format!("{digest}.lock"))).with_context(context)?;

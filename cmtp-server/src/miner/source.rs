@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use uuid::{Builder, Uuid};
 
-use crate::mine::events;
-use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::saved_position::Span;
-use crate::mine::tail;
-use crate::operator::Access;
+use crate::miner::access::Access;
+use crate::miner::events;
+use crate::miner::records::{End, Next, Record, Records};
+use crate::miner::saved_position::Span;
+use crate::miner::tail;
 
 /// A queue.
 pub(super) enum Source {

@@ -9,10 +9,10 @@ use cmtp_client::{Beginning, Event, Events, EventsError};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::mine::records::Record;
-use crate::mine::saved_position::Span;
-use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition};
-use crate::operator::{Access, TokenRetry};
+use crate::miner::access::{Access, TokenRetry};
+use crate::miner::records::Record;
+use crate::miner::saved_position::Span;
+use crate::miner::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition};
 
 /// A channel subscription that survives the expiry of its token.
 struct Follower<'a> {

@@ -14,12 +14,12 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::mine::events;
-use crate::mine::parse::Command;
-use crate::mine::records::Record;
-use crate::mine::saved_position::{SavedPosition, StartedSpan, now};
-use crate::mine::send::{Response, Sender};
-use crate::operator::Access;
+use crate::miner::access::Access;
+use crate::miner::events;
+use crate::miner::parse::Command;
+use crate::miner::records::Record;
+use crate::miner::saved_position::{SavedPosition, StartedSpan, now};
+use crate::miner::send::{Response, Sender};
 
 /// The result of processing a line.
 #[derive(Clone, Debug, PartialEq, Eq)]

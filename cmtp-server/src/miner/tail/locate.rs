@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::fs::File;
 use std::io;
 
-use crate::mine::cursor::{Fingerprint, Match};
-use crate::mine::rotation::{Rotated, Stamp};
-use crate::mine::tail::FileTail;
+use crate::miner::cursor::{Fingerprint, Match};
+use crate::miner::rotation::{Rotated, Stamp};
+use crate::miner::tail::FileTail;
 
 /// The relation of the current file to the queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
