@@ -43,13 +43,14 @@ use crate::config::{ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, PEE
 use crate::node::archive::{ArchiveState, ArchivedSecrets};
 use crate::node::backup::files::{chown_tree, copy_dir};
 use crate::node::backup::{BackedUp, copy_data, mark_as_copy};
-use crate::node::keys::{EMPTY_MARK, RESTORING, rotate};
+use crate::node::keys::{EMPTY_MARK, rotate};
 use crate::node::repeat::Removals;
 use crate::node_keys::{
     NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
 };
 use crate::storage::journal::last_time;
 use crate::storage::log::{keep_lost_checkpoint, keep_lost_claim, newest_checkpoint};
+use crate::storage::paths::RESTORING;
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,10 @@
 //! The layout of the data directory.
 
-/// The journal's directory, relative to the data directory.
-pub const JOURNAL: &str = "journal";
+pub(crate) use crate::storage::paths::INDEX;
+pub use crate::storage::paths::JOURNAL;
+
 /// The directory of the transparency logs, relative to the data directory.
 pub const LOG: &str = "log";
-/// The index file, relative to the data directory. If missing, it is rebuilt from the journal.
-pub(crate) const INDEX: &str = "index";
 /// The directory of the console's summaries. If missing, they are rebuilt from the journal.
 pub(crate) const SUMMARIES: &str = cmtp_client::audit::summary::DIRECTORY;
 /// The default policy directory, relative to the data directory.

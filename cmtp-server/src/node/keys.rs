@@ -1,39 +1,20 @@
-//! Creation and rotation of the keys in a data directory: `cmtp-spec/spec/25-node-keys.md`.
+//! Rotation of the keys in a data directory: `cmtp-spec/spec/25-node-keys.md`.
 //!
-//! A key list states when its keys become valid, so both operations read the journal. Rotation
+//! A key list states when its keys become valid, so a rotation reads the journal. Rotation
 //! after a compromise also reads the log.
 
-use std::io;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use cmtp_codec::{Digest, KeyList, Mark, PublicKey, Verified};
+use cmtp_codec::{Digest, KeyList, Mark, Verified};
 
-use crate::clock::{self, Micros, micros};
-use crate::config::{JOURNAL, LOG};
+use crate::clock::{Micros, micros};
+use crate::config::LOG;
 use crate::node::backup::is_copy;
-use crate::node_keys::{
-    self, NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
-};
-use crate::storage::journal::last_time;
+use crate::node_keys::{self, NodeKeys, RootKey, RotateError, Rotation, Succession};
+use crate::storage::keys::moment;
 use crate::storage::log::{LogError, newest_checkpoint};
-
-impl NodeKeys {
-    /// Loads the keys in the data directory `data`, or creates them if there are none. The root key
-    /// may be absent.
-    ///
-    /// # Errors
-    /// [`NodeKeysError`] names the file.
-    pub fn load_or_create(data: &Path) -> Result<Self, NodeKeysError> {
-        let path = data.join(RESTORING);
-        if path.exists() {
-            let source = io::Error::other("a restore was interrupted; run cmtpd restore again");
-            return Err(NodeKeysError::Io { path, source });
-        }
-        Self::load_or_create_at(data, |node| moment(data, node, clock::now()))
-    }
-}
 
 /// Creates new online keys in the data directory `data`, and signs the next key list with `root`.
 ///
@@ -71,12 +52,6 @@ fn was_restored(data: &Path) -> bool {
     is_copy(data) || newest().is_some_and(|(number, _)| number > 0)
 }
 
-fn moment(data: &Path, node: &PublicKey, now: u64) -> RotationTime {
-    // An unreadable journal must not prevent the rotation of a key that may be stolen.
-    let last_entry = last_time(&data.join(JOURNAL), node).unwrap_or_default();
-    RotationTime { now, last_entry }
-}
-
 /// Returns the log's next checkpoint, or its last if none appears within [`CHECKPOINT_WAIT`]. On a
 /// busy node, it can miss the newest responses.
 fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
@@ -91,8 +66,6 @@ fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     Ok(newest.map_or(EMPTY_MARK, |tree| Mark { size: tree.size, root: tree.root }))
 }
 
-/// The subdirectory that holds a backup until it has replaced the data.
-pub(crate) const RESTORING: &str = "restoring";
 /// The mark of a log without a checkpoint.
 pub(crate) const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
 /// SHA-256 of the empty string, which is the hash of an empty tree.

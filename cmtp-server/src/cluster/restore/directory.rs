@@ -11,10 +11,10 @@ use crate::cluster::restore::{RestoreError, at};
 use crate::config::{INDEX, JOURNAL};
 use crate::node::archive::ArchiveState;
 use crate::node::backup::is_node_running;
-use crate::node::keys::RESTORING;
 pub(crate) use crate::node::replaced::replaced_data;
 use crate::node::replaced::{is_replaced, replaced_name};
 use crate::node_keys::NodeKeys;
+use crate::storage::paths::RESTORING;
 
 /// Returns whether a restore replaced the data in `directory` before `time`, in microseconds since 1970.
 pub(super) fn was_replaced_before(directory: &Path, time: u64) -> bool {

@@ -10,11 +10,11 @@ use tokio::time::{sleep, timeout};
 use crate::config::{Config, JOURNAL};
 use crate::node::archive::secrets::ArchivedSecrets;
 use crate::node::archive::{ArchiveState, IS_SLOW, KeysAt, NewestGroups, SLOW, START_WAIT};
-use crate::node::keys::RESTORING;
 use crate::node::own_thread::on_own_thread;
 use crate::node::{Node, NodeError};
 use crate::node_keys::NodeKeys;
 use crate::storage::archive::UploadError;
+use crate::storage::paths::RESTORING;
 
 impl Node {
     /// Fails if a single node would start for the first time beside the archive of another. It creates

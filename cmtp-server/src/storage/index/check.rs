@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
-use crate::config::INDEX;
 use crate::storage::index::checksums::{Damage, PAGE};
 use crate::storage::index::file::{open_verified, read_ahead};
+use crate::storage::paths::INDEX;
 
 /// The result of [`check_index`].
 #[derive(Clone, Debug, PartialEq, Eq)]
