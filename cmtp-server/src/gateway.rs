@@ -11,9 +11,9 @@
 //!
 //! [`access_log`] follows a request through all of these, for its access record and its span.
 //!
-//! [`console`] is a further site, on which people find calls and download their proofs.
+//! `console` is a further site, on which people find calls and download their proofs.
 //!
-//! [`in_node`] assembles these parts for `cmtpd serve`. [`standalone`] assembles them for the optional
+//! `in_node` assembles these parts for `cmtpd serve`. [`standalone`] assembles them for the optional
 //! shared door, which reaches its node over QUIC and stores proofs in files.
 
 mod access_log;

@@ -52,10 +52,12 @@ use axum::http::{HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
 use cmtp_client::door::{Problem, check_headers};
 use cmtp_codec::http::ApiName;
+use futures::future::BoxFuture;
 
 pub(crate) use self::owner::OwnerLogin;
 use self::query::{Query, View};
 use crate::gateway::in_process::InProcess;
+use crate::gateway::listener::frontend::ConsoleSite;
 use crate::gateway::site::{Site, Visit};
 
 /// The console for one configuration.
@@ -80,11 +82,7 @@ pub(crate) struct ShownApi {
 }
 
 impl Console {
-    pub(super) async fn respond(
-        &self,
-        request: Request,
-        visit: &mut Visit<'_>,
-    ) -> Result<Response, Problem> {
+    async fn route(&self, request: Request, visit: &mut Visit<'_>) -> Result<Response, Problem> {
         check_headers(request.headers())?;
         let (head, _) = request.into_parts();
         let mut response = match (&head.method, head.uri.path()) {
@@ -128,6 +126,16 @@ impl Console {
             View::Proof { name, form } => proof::download(&look, *name, form, head).await?,
         };
         Ok(look.entry.meter(response))
+    }
+}
+
+impl ConsoleSite for Console {
+    fn respond<'a>(
+        &'a self,
+        request: Request,
+        visit: &'a mut Visit<'_>,
+    ) -> BoxFuture<'a, Result<Response, Problem>> {
+        Box::pin(self.route(request, visit))
     }
 }
 

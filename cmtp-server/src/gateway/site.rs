@@ -64,7 +64,7 @@ pub(crate) struct SiteSettings {
 }
 
 /// The facts about a request that are not in it.
-pub(super) struct Visit<'a> {
+pub(crate) struct Visit<'a> {
     pub(super) client: Client,
     pub(super) stranger: Stranger<'a>,
     pub(super) rejections: &'a Rejections,

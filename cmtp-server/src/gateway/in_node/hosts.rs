@@ -179,7 +179,9 @@ impl Table {
             Arc::new(Console { node: Arc::clone(node), site, apis: shown, owner: None })
         });
         let host = config.console.as_ref().and_then(|it| it.host()).map(str::to_owned);
-        self.by_host.extend(host.zip(self.console.clone().map(Host::Console)));
+        if let (Some(host), Some(console)) = (host, self.console.clone()) {
+            self.by_host.insert(host, Host::Console(console));
+        }
         self.by_api.retain(|name, _| config.listener_apis().any(|api| api == name));
     }
 

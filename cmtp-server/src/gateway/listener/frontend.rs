@@ -17,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::gateway::access_log;
-use crate::gateway::console::Console;
 use crate::gateway::listener::certificates::Certificates;
 use crate::gateway::listener::metrics::Metrics;
 use crate::gateway::listener::proxy_protocol::Header;
@@ -59,7 +58,19 @@ pub(crate) trait Sites: Debug + Send + Sync {
 #[derive(Clone, Debug)]
 pub(crate) enum Host {
     Api(Arc<Site>),
-    Console(Arc<Console>),
+    Console(Arc<dyn ConsoleSite>),
+}
+
+/// The console, as a listener sees it. It responds by itself, and forwards nothing to an API.
+///
+/// The console is built on the gateway, so the gateway knows it only by this trait.
+pub(crate) trait ConsoleSite: Debug + Send + Sync {
+    /// Responds to `request`, and records in `visit` whether the caller was authenticated.
+    fn respond<'a>(
+        &'a self,
+        request: Request,
+        visit: &'a mut Visit<'_>,
+    ) -> BoxFuture<'a, Result<Response, Problem>>;
 }
 
 /// The connections, certificates, metrics and logs of one listener.
@@ -205,7 +216,7 @@ impl Frontend {
         let (result, cors) = match site {
             Ok(Host::Console(console)) => {
                 visit.line.set_api(binding::CONSOLE_API);
-                (Box::pin(console.respond(request, &mut visit)).await, Cors::Off)
+                (console.respond(request, &mut visit).await, Cors::Off)
             }
             Ok(Host::Api(site)) => {
                 if let Some(api) = site.gateway.api_name() {
