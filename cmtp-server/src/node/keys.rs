@@ -73,3 +73,7 @@ const EMPTY: [u8; 32] = tlog_tiles::tlog::EMPTY_HASH.0;
 /// Slightly more than the default checkpoint interval.
 pub(crate) const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests;

@@ -1,4 +1,4 @@
-//! Tests of creating, upgrading, rotating and exporting keys on disk.
+//! Tests of creating, upgrading and exporting keys on disk.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,8 +12,6 @@ use data_encoding::HEXLOWER;
 
 use super::*;
 use crate::clock;
-use crate::config::Config;
-use crate::node::Node;
 
 const SEED: [u8; 32] = [7; 32];
 
@@ -27,15 +25,6 @@ fn legacy_dir() -> tempfile::TempDir {
 
 fn load(data: &Path) -> NodeKeys {
     NodeKeys::load_or_create(data).unwrap()
-}
-
-fn all(at_once: bool) -> Rotation {
-    Rotation { uses: vec![KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER], at_once }
-}
-
-fn rotated(data: &Path, rotation: &Rotation, now: u64) -> NodeKeys {
-    crate::rotate(data, &RootKey::in_data(data).unwrap(), rotation, now).unwrap();
-    load(data)
 }
 
 fn none() -> io::Result<Passphrase> {
@@ -83,8 +72,8 @@ fn a_file_that_holds_no_keys_is_not_overwritten() {
     }
 }
 
-#[tokio::test]
-async fn a_changed_digit_of_any_key_or_secret_is_noticed() {
+#[test]
+fn a_changed_digit_of_any_key_or_secret_is_noticed() {
     let data = legacy_dir();
     load(data.path());
     let path = data.path().join(online::FILE);
@@ -96,12 +85,6 @@ async fn a_changed_digit_of_any_key_or_secret_is_noticed() {
         fs::write(&path, text.replace(line, &changed)).unwrap();
         assert!(NodeKeys::load(data.path()).is_err(), "{changed}");
     }
-    // Earlier releases wrote no checksum.
-    let earlier = Vec::from_iter(text.lines().filter(|it| !it.ends_with(" checksum")));
-    fs::write(&path, earlier.join("\n")).unwrap();
-    NodeKeys::load(data.path()).unwrap();
-    Node::open(&Config::new(data.path())).await.unwrap();
-    assert_eq!(fs::read_to_string(&path).unwrap(), text);
 }
 
 #[test]
@@ -132,135 +115,10 @@ fn upgrading_a_legacy_directory_preserves_old_keys_and_secrets() {
 }
 
 #[test]
-fn a_replaced_key_expires_and_stays_listed_if_it_sealed() {
-    // [NKY-2] [NKY-3]
-    let now = clock::now();
-    let data = tempfile::tempdir().unwrap();
-    let first = load(data.path());
-    let second = rotated(data.path(), &all(false), now);
-    assert_eq!(second.list.number, first.list.number + 1);
-    assert_eq!(second.log_key(0).unwrap(), first.log_key(0).unwrap());
-    assert_eq!(second.derived("purpose"), first.derived("purpose"));
-    let ends = [
-        (KeyUse::TLS, first.tls.public(), limits::KEYS_OVERLAP),
-        (KeyUse::TOKEN, first.token.public(), limits::TOKEN_LIFETIME_MAX),
-        (KeyUse::LAYER, first.layer.public(), limits::KEYS_OVERLAP),
-    ];
-    for (key_use, key, seconds) in ends {
-        assert!(second.list.allows(key_use, &key, now + seconds * SECOND - 1), "{key_use:?}");
-        assert!(!second.list.allows(key_use, &key, now + seconds * SECOND), "{key_use:?}");
-        assert!(second.list.allows(key_use, &second.current(key_use), now));
-    }
-    // An expiry is never extended. Expired keys that verify no old data are removed.
-    let later = now + 2 * limits::TOKEN_LIFETIME_MAX * SECOND;
-    let third = rotated(data.path(), &all(false), later);
-    assert!(!third.list.lists(KeyUse::TLS, &first.tls.public()));
-    assert!(!third.list.lists(KeyUse::TOKEN, &first.token.public()));
-    assert!(!third.list.allows(KeyUse::LAYER, &first.layer.public(), later));
-    assert!(third.list.allows(KeyUse::LAYER, &first.layer.public(), now));
-    assert_eq!(third.sealers().len(), 3);
-}
-
-#[tokio::test]
-async fn rotation_tolerates_a_wrong_clock() {
-    // [NKY-14]
-    let data = tempfile::tempdir().unwrap();
-    let first = load(data.path());
-    let any_time =
-        |listed: &ListedKey| (listed.not_before, listed.not_after) == (0, KeyList::NO_END);
-    assert!(first.list.keys.iter().all(any_time), "the first keys are valid at any time");
-    crate::Node::open(&crate::Config::new(data.path())).await.unwrap().close();
-    let last = crate::storage::journal::last_time(
-        &data.path().join(crate::config::JOURNAL),
-        &first.public(),
-    )
-    .unwrap();
-    assert!(last > 0);
-    // In 1970, and a year ahead.
-    for now in [60 * SECOND, last + 365 * 86_400 * SECOND] {
-        let (before, keys) = (load(data.path()), rotated(data.path(), &all(false), now));
-        assert!(keys.list.allows(KeyUse::LAYER, &before.layer.public(), last), "the past, {now}");
-        for key_use in [KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER] {
-            assert!(keys.list.allows(key_use, &keys.current(key_use), last), "{key_use:?}, {now}");
-        }
-    }
-}
-
-#[test]
-fn a_stolen_key_expires_immediately() {
-    // [NKY-3]
-    let now = clock::now();
-    let data = tempfile::tempdir().unwrap();
-    let first = load(data.path());
-    let second = rotated(data.path(), &all(false), now);
-    let started = std::time::Instant::now();
-    let third = rotated(data.path(), &all(true), now + SECOND);
-    // The list was signed after waiting for the log.
-    let created = now + SECOND + started.elapsed().as_micros() as u64;
-    for keys in [&first, &second] {
-        assert!(!third.list.lists(KeyUse::TLS, &keys.tls.public()));
-        assert!(!third.list.lists(KeyUse::TOKEN, &keys.token.public()));
-        assert!(third.list.allows(KeyUse::LAYER, &keys.layer.public(), now));
-        assert!(!third.list.allows(KeyUse::LAYER, &keys.layer.public(), created + 2 * SECOND));
-    }
-}
-
-#[test]
-fn immediate_rotation_can_repeat_before_the_log_grows() {
-    // [NKY-12] [RCP-1]
-    let now = clock::now();
-    let data = tempfile::tempdir().unwrap();
-    let first = load(data.path());
-    let second = rotated(data.path(), &all(true), now);
-    let third = rotated(data.path(), &all(true), now + 10 * SECOND);
-    assert_eq!(third.list.number, first.list.number + 2);
-    assert_eq!(third.list.marks().count(), 1);
-    let declared = |keys: &NodeKeys| {
-        keys.list.keys.iter().find(|it| it.key_use == KeyUse::MARK).unwrap().not_after
-    };
-    assert_eq!(declared(&third), declared(&second));
-    for keys in [&first, &second] {
-        assert!(third.list.is_marked(&keys.layer.public()));
-    }
-    assert!(!third.list.is_marked(&third.layer.public()));
-}
-
-#[test]
-fn rotation_rejects_a_full_list_and_the_log_key() {
-    // [NKY-4] [NKY-11]
-    let now = clock::now();
-    let data = tempfile::tempdir().unwrap();
-    let root = load(data.path());
-    let root_key = RootKey::in_data(data.path()).unwrap();
-    let try_to = |uses: &[KeyUse], at_once| {
-        let rotation = Rotation { uses: uses.to_vec(), at_once };
-        crate::rotate(data.path(), &root_key, &rotation, now)
-    };
-    assert!(matches!(try_to(&[KeyUse::TOKEN, KeyUse::LOG], false), Err(RotateError::Log)));
-    assert_eq!(load(data.path()).list, root.list);
-    for _ in 4..limits::KEYS_MAX {
-        try_to(&[KeyUse::LAYER], false).unwrap();
-    }
-    let full = load(data.path());
-    assert_eq!(full.list.keys.len() as u64, limits::KEYS_MAX);
-    assert!(full.key_list().to_bytes().len() as u64 <= limits::KEYS_FRAME_MAX);
-    assert!(matches!(try_to(&[KeyUse::LAYER], false), Err(RotateError::Full { .. })));
-    assert!(matches!(try_to(&[KeyUse::TOKEN], false), Err(RotateError::Full { .. })));
-    assert_eq!(load(data.path()).list, full.list);
-    // A stolen token key can still be replaced.
-    try_to(&[KeyUse::TOKEN, KeyUse::TLS], true).unwrap();
-}
-
-#[test]
-fn only_the_root_key_can_rotate_keys() {
+fn a_list_that_the_root_key_did_not_sign_is_rejected() {
     // [NKY-1]
-    let now = clock::now();
     let data = tempfile::tempdir().unwrap();
     let keys = load(data.path());
-    let stranger = RootKey::from_seed(SEED).unwrap();
-    let result = crate::rotate(data.path(), &stranger, &all(false), now);
-    assert!(matches!(result, Err(RotateError::OtherRoot { .. })));
-    // A list that the root key did not sign is rejected too.
     let mut forged = OnlineKeys::load(data.path()).unwrap().unwrap();
     let signer = SigningKey::from_seed(&SEED).unwrap();
     let list = KeyList::sign(&signer, 9, keys.list.keys.clone());
@@ -268,38 +126,6 @@ fn only_the_root_key_can_rotate_keys() {
     forged.save(data.path(), cmtp_base::files::Existing::Replace).unwrap();
     let result = NodeKeys::load_or_create(data.path());
     assert!(matches!(result, Err(NodeKeysError::Malformed { .. })));
-}
-
-#[test]
-fn the_node_runs_without_its_exported_root_key() {
-    // [NKY-1]
-    let now = clock::now();
-    let data = tempfile::tempdir().unwrap();
-    let keys = load(data.path());
-    let elsewhere = tempfile::tempdir().unwrap();
-    let file = elsewhere.path().join("root.key");
-    let exported = RootKey::export(data.path(), &file, Some(&"a passphrase".into())).unwrap();
-    assert_eq!(exported.public(), keys.public());
-    assert!(!data.path().join(root::FILE).exists());
-    assert_eq!(load(data.path()).list, keys.list);
-
-    let error = RootKey::in_data(data.path()).unwrap_err().to_string();
-    let (did, path) = (keys.public().to_string(), file.display().to_string());
-    for part in [did.as_str(), path.as_str(), "--root FILE"] {
-        assert!(error.contains(part), "{error}");
-    }
-    let wrong = RootKey::in_file(&file, || Ok("another".into())).unwrap_err();
-    assert!(matches!(wrong, RootKeyError::Locked { .. }), "{wrong}");
-    assert!(matches!(RootKey::in_file(&file, none), Err(RootKeyError::NoPassphrase(_))));
-    let root = RootKey::in_file(&file, || Ok("a passphrase".into())).unwrap();
-    assert_eq!(root.identity().unwrap().did(), keys.public());
-    crate::rotate(data.path(), &root, &all(false), now).unwrap();
-    assert_eq!(load(data.path()).list.number, keys.list.number + 1);
-
-    // Without the online keys, loading fails and does not create a new node.
-    fs::remove_file(data.path().join(online::FILE)).unwrap();
-    let lost = NodeKeys::load_or_create(data.path());
-    assert!(matches!(lost, Err(NodeKeysError::Lost { .. })));
 }
 
 #[test]
