@@ -195,9 +195,12 @@ impl NodeKeys {
     }
 
     /// Uses one key for everything but the log, as nodes did before key lists existed. Writes
-    /// nothing to disk.
-    #[cfg(test)]
-    pub(crate) fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeysError> {
+    /// nothing to disk. The specification's test vectors have such keys.
+    ///
+    /// # Errors
+    /// [`NodeKeysError::Crypto`], although no seed is known to cause it.
+    #[doc(hidden)]
+    pub fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeysError> {
         let root = RootKey::from_seed(*seed)?;
         let seeds =
             online::Seeds { tls: *seed, token: *seed, layer: *seed, log: root.derived(LOG_KEY) };

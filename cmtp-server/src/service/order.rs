@@ -238,7 +238,7 @@ mod tests {
 
     use super::*;
     use crate::node_keys::NodeKeys;
-    use crate::storage::journal::{JournalConfig, JournalMetrics};
+    use crate::storage::journal::{JournalConfig, JournalMetrics, RecoveredJournal};
 
     /// Increments a row.
     struct Count;
@@ -263,7 +263,8 @@ mod tests {
             derive_rows: |_, _, _| Ok(Vec::new()),
         };
         let keys = Arc::new(NodeKeys::from_seed(&[7; 32]).unwrap());
-        (index, Arc::new(Journal::open(&config, keys, |_| {}).unwrap().0))
+        let found = RecoveredJournal::recover(folder, config.segment_bytes, &keys).unwrap();
+        (index, Arc::new(Journal::start(&config, keys, found).unwrap()))
     }
 
     #[tokio::test]
