@@ -7,6 +7,7 @@ use cmtp_codec::log::{NoteKind, VerifierKey};
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
+pub use crate::storage::log::WitnessSettings;
 
 /// Settings of the transparency log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,15 +18,6 @@ pub struct LogSettings {
     pub merge_delay: u16,
     /// The witnesses that cosign each checkpoint.
     pub witnesses: Vec<WitnessSettings>,
-}
-
-/// A witness that cosigns the node's checkpoints.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WitnessSettings {
-    /// The witness's key, of type 0x04.
-    pub key: VerifierKey,
-    /// The URL prefix of its `/add-checkpoint`, without a trailing slash.
-    pub url: String,
 }
 
 impl Default for LogSettings {

@@ -43,6 +43,7 @@ pub(crate) use crate::storage::log::continuity::{
     KnownCheckpoints, keep_lost_checkpoint, keep_lost_claim, newest as newest_checkpoint,
 };
 use crate::storage::log::cosigned::RecentCheckpoints;
+pub use crate::storage::log::cosigners::WitnessSettings;
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, KEPT_CHECKPOINTS, LogDir, log_name};
 use crate::storage::log::sequencer::{

@@ -8,10 +8,18 @@ use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, Growth, NoteSigner, SignedCheckpoint, VerifierKey};
 use hyper::StatusCode;
 
-use crate::config::WitnessSettings;
 use crate::proxy::optional_proxy;
 use crate::storage::log::LogError;
 use crate::storage::log::directory::log_name;
+
+/// A witness that cosigns the node's checkpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WitnessSettings {
+    /// The witness's key, of type 0x04.
+    pub key: VerifierKey,
+    /// The URL prefix of its `/add-checkpoint`, without a trailing slash.
+    pub url: String,
+}
 
 /// All witnesses of a node.
 #[derive(Default)]
