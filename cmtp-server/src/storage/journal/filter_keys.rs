@@ -1,17 +1,17 @@
 //! [LOK-10] The keys of the Bloom filters that are in use. They exist only in memory, until an erasure in their range.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cmtp_client::audit::summary::bloom::BloomKey;
 use parking_lot::Mutex;
 
 /// A cache, because hashing the record keys would take most of a search's time.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct FilterKeys {
     /// The end of each range and its key, by its first entry.
-    keys: Mutex<BTreeMap<u64, (u64, BloomKey)>>,
+    keys: Mutex<BTreeMap<u64, (u64, [u8; 32])>>,
     /// The number of key destructions since the journal was opened.
     erasures: AtomicU64,
     /// The number of times that a search has lacked a filter.
@@ -19,12 +19,12 @@ pub(crate) struct FilterKeys {
 }
 
 impl FilterKeys {
-    pub(crate) fn get(&self, range: &Range<u64>) -> Option<BloomKey> {
+    pub(crate) fn get(&self, range: &Range<u64>) -> Option<[u8; 32]> {
         self.keys.lock().get(&range.start).map(|(_, key)| *key)
     }
 
     /// Keeps a key that was computed after [`Self::erasures`] returned `erasures`, unless it may be outdated.
-    pub(crate) fn insert(&self, range: &Range<u64>, key: BloomKey, erasures: u64) {
+    pub(crate) fn insert(&self, range: &Range<u64>, key: [u8; 32], erasures: u64) {
         let mut keys = self.keys.lock();
         if erasures == self.erasures() {
             keys.insert(range.start, (range.end, key));
@@ -64,5 +64,11 @@ impl FilterKeys {
     /// Returns the number of entries whose filter is in use.
     pub(crate) fn covered(&self) -> u64 {
         self.keys.lock().iter().map(|(start, (end, _))| end - start).sum()
+    }
+}
+
+impl fmt::Debug for FilterKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FilterKeys").finish_non_exhaustive()
     }
 }

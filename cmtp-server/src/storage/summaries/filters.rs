@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use cmtp_client::audit::summary::bloom::{
-    self, BloomBuilder, BloomFile, BloomHeader, BloomQuery, Groups,
+    self, BloomBuilder, BloomFile, BloomHeader, BloomKey, BloomQuery, Groups,
 };
 use cmtp_client::audit::summary::{SummaryKey, file_name};
 use cmtp_journal::Item;
@@ -55,7 +55,7 @@ impl Summaries {
     /// Opens the filter of a [`Self::stored_range`], unless it is missing or of no use.
     fn filter(&self, range: &Range<u64>) -> Option<BloomFile<File>> {
         let open = || File::open(self.filter_path(range)).ok();
-        let known = self.journal.filter_keys().get(range);
+        let known = self.journal.filter_keys().get(range).map(BloomKey);
         if let Some(filter) = known.and_then(|key| BloomFile::open(open()?, &key)) {
             return Some(filter);
         }
@@ -65,7 +65,7 @@ impl Summaries {
         let record_keys = self.journal.record_keys(range.clone()).ok()?;
         let entry = |index| self.entry(index).ok().map(Vec::from);
         let (filter, key) = BloomFile::of_journal(file, range.start, &record_keys, entry)?;
-        self.journal.filter_keys().insert(range, key, erasures);
+        self.journal.filter_keys().insert(range, key.0, erasures);
         Some(filter)
     }
 

@@ -13,7 +13,7 @@ use crate::audit::summary::bloom::{BloomHeader, Groups, ROWS, Slot};
 /// [LOK-10] The key of one file, which is a hash of its salt and of all record keys in its range. It must never be
 /// stored, and must be dropped once one of these is destroyed.
 #[derive(Clone, Copy)]
-pub struct BloomKey([u8; 32]);
+pub struct BloomKey(pub [u8; 32]);
 
 /// An open file, whose header has been decrypted.
 pub struct BloomFile<R> {
