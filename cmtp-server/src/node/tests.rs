@@ -1,5 +1,7 @@
 //! Checks that a start from the index recovers the same state as a full replay of the journal.
 
+mod auditor;
+
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

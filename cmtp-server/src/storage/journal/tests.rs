@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use cmtp_client::audit::{self, Next, RecordKeys};
 use cmtp_codec::bit_flip::flip;
 use cmtp_codec::journal::{
     Broken, Commit, HEADER, PREFIX, framed, header, repair_commit, scan, scan_and_repair,
@@ -344,15 +343,10 @@ async fn a_flipped_bit_in_each_of_several_commits_loses_nothing() {
             file.write_all_at(&[good[at as usize] ^ 4], at).unwrap();
         }
         assert_eq!(last_time(dir.path(), &key().public()).unwrap(), commits[4].0.time);
-        // This audit has the damaged file in memory when the node moves it.
-        let mut auditor = audit::Journal::open(dir.path(), RecordKeys::Beside).unwrap();
-        assert!(matches!(auditor.read().unwrap(), Next::Commit(_)));
         if is_moved {
             recorded.extend(fill(&journal, 40).await);
         }
         drop(journal);
-        while let Next::Commit(_) = auditor.read().unwrap() {}
-        assert_eq!(auditor.next_index(), 5);
         assert_eq!(path.exists(), !is_moved);
         let (_journal, report, seals) = open(dir.path());
         assert_eq!((seals, report.flipped_bits), (recorded, if is_moved { 0 } else { 4 }));
@@ -404,18 +398,6 @@ async fn a_preallocated_wal_is_replaced_once_by_a_zeroed_one() {
     assert!(matches!(files[..], [0, (512..)]), "{files:?}");
     drop(journal);
     assert_eq!(open(dir.path()).2.len() as u64, written);
-}
-
-#[tokio::test]
-async fn an_auditor_misses_nothing_when_the_wal_rotates() {
-    let dir = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(dir.path());
-    fill(&journal, 1).await;
-    let mut auditor = audit::Journal::open(dir.path(), RecordKeys::Beside).unwrap();
-    assert!(matches!(auditor.read(), Ok(Next::Commit(_))));
-    fill(&journal, 40).await;
-    assert!(matches!(auditor.read(), Ok(Next::FileEnd)));
-    assert!(matches!(auditor.clone().read(), Ok(Next::End)));
 }
 
 #[tokio::test]
