@@ -6,6 +6,7 @@ mod secrets;
 mod signed;
 mod start;
 mod state;
+mod tasks;
 
 use std::io;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub(crate) use crate::node::archive::api_keys::{DatedGroups, KeysAt, NewestGroup
 use crate::node::archive::reporter::Reporter;
 pub(crate) use crate::node::archive::secrets::{ArchivedSecrets, SingleReport};
 pub use crate::node::archive::state::ArchiveState;
+use crate::node::archive::tasks::TaskObjects;
 use crate::node::fleet::{Membership, Occasion};
 use crate::node::monitor::Monitor;
 use crate::node::own_thread::on_own_thread;
@@ -80,7 +82,7 @@ impl Archiving {
         });
         let fleet = fleet.transpose()?.map(Arc::new);
         if fleet.is_some() {
-            pipeline.tasks.share(&archive);
+            pipeline.tasks.share(Arc::new(TaskObjects::new(&archive)));
         }
         let lease = fleet.as_ref().map(|it| it.lease.clone()).unwrap_or_default();
         let reporter = fleet.is_none().then(|| {

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cmtp_client::archive::{Archive, ArchiveError, Bucket};
+use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::Record;
 use cmtp_spec::EntryType;
@@ -26,9 +26,24 @@ pub(crate) struct TaskCreators {
     shared: OnceLock<Arc<Shared>>,
 }
 
+/// The objects that the nodes of a fleet share. Each method blocks on the network.
+pub(crate) trait SharedObjects: Send + Sync {
+    /// Returns the content of the object `name`, if it exists.
+    fn get(&self, name: &str) -> io::Result<Option<Bytes>>;
+
+    /// Writes an object, and replaces any that has this name.
+    fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()>;
+
+    /// Writes an object unless one has this name, atomically. Returns whether it has written.
+    fn create(&self, name: &str, bytes: Vec<u8>) -> io::Result<bool>;
+
+    /// Removes an object.
+    fn delete(&self, name: &str) -> io::Result<()>;
+}
+
 /// The copy in the archive.
 struct Shared {
-    bucket: Bucket,
+    objects: Arc<dyn SharedObjects>,
     /// Failed uploads are repeated one at a time, in their order.
     retries: Mutex<()>,
 }
@@ -44,10 +59,9 @@ impl TaskCreators {
         Self { journal, index, shared: OnceLock::new() }
     }
 
-    /// Shares the table with the other nodes of a fleet. A node may write only below `nodes`.
-    pub(crate) fn share(&self, archive: &Archive) {
-        let bucket = archive.keys.below(&format!("{}/tasks", Archive::NODES));
-        self.shared.get_or_init(|| Arc::new(Shared { bucket, retries: Mutex::default() }));
+    /// Shares the table with the other nodes of a fleet.
+    pub(crate) fn share(&self, objects: Arc<dyn SharedObjects>) {
+        self.shared.get_or_init(|| Arc::new(Shared { objects, retries: Mutex::default() }));
     }
 
     /// Returns once the creator is durable. If the archive fails, the upload continues in the background.
@@ -85,19 +99,15 @@ impl TaskCreators {
             return Ok(self.note_request(name, RESERVED).await?);
         };
         let name = HEXLOWER.encode(&name.0);
-        let create = move |bucket: Bucket| match bucket.replace(&name, vec![0; 32], None) {
-            Err(ArchiveError::Conflict { .. }) => Ok(Err(NotReserved::Taken)),
-            written => written.map(|_tag| Ok(())),
-        };
-        shared.request(create).await?
+        let is_new = shared.request(move |objects| objects.create(&name, vec![0; 32])).await?;
+        if is_new { Ok(()) } else { Err(NotReserved::Taken) }
     }
 
     /// Frees a reserved name, unless the storage fails.
     pub(crate) async fn release(&self, name: Digest) {
         let _stays_reserved = match self.shared.get() {
             Some(shared) => {
-                let delete = move |bucket: Bucket| bucket.delete([HEXLOWER.encode(&name.0)]);
-                shared.request(delete).await
+                shared.request(move |objects| objects.delete(&HEXLOWER.encode(&name.0))).await
             }
             None => self.note_request(name, FREE).await,
         };
@@ -123,13 +133,13 @@ impl From<io::Error> for NotReserved {
 
 impl Shared {
     async fn get(&self, task: Digest) -> io::Result<Option<Digest>> {
-        let object = self.request(move |bucket| bucket.get(&HEXLOWER.encode(&task.0))).await?;
-        Ok(object.and_then(|it| creator(&it.bytes)))
+        let object = self.request(move |objects| objects.get(&HEXLOWER.encode(&task.0))).await?;
+        Ok(object.and_then(|it| creator(&it)))
     }
 
     async fn put(&self, task: Digest, creator: Digest) -> io::Result<()> {
-        let put = move |bucket: Bucket| bucket.put(&HEXLOWER.encode(&task.0), creator.0.to_vec());
-        self.request(put).await.map(drop)
+        self.request(move |objects| objects.put(&HEXLOWER.encode(&task.0), creator.0.to_vec()))
+            .await
     }
 
     async fn retry(self: Arc<Self>, task: Digest, creator: Digest) {
@@ -141,11 +151,11 @@ impl Shared {
 
     async fn request<T: Send + 'static>(
         &self,
-        request: impl FnOnce(Bucket) -> Result<T, ArchiveError> + Send + 'static,
+        request: impl FnOnce(&dyn SharedObjects) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let bucket = self.bucket.clone();
-        let request = tokio::task::spawn_blocking(move || request(bucket));
-        timeout(ARCHIVE_TIMEOUT, request).await??.map_err(io::Error::other)
+        let objects = Arc::clone(&self.objects);
+        let request = tokio::task::spawn_blocking(move || request(&*objects));
+        timeout(ARCHIVE_TIMEOUT, request).await??
     }
 }
 
