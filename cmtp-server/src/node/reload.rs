@@ -175,34 +175,6 @@ impl Node {
     }
 }
 
-impl Config {
-    /// Returns the keys that differ in `new`, and that a node which started with `self` cannot apply.
-    #[doc(hidden)]
-    pub fn keys_that_need_restart(&self, new: &Self) -> Vec<&'static str> {
-        let uses_nats = |it: &Self| matches!(it.bus, config::Bus::Nats(_));
-        let fixed = [
-            ("listen", self.listen == new.listen),
-            ("threads", self.threads == new.threads),
-            ("data", self.data == new.data),
-            ("bus", uses_nats(self) == uses_nats(new) && !new.would_expose_bus(&self.local_apis())),
-            ("access-log", self.access_log == new.access_log),
-            ("http", self.http == new.http),
-            ("https.listen", self.https_address() == new.https_address()),
-            // A loopback port that is no longer needed responds with an error.
-            ("console", new.console_address().is_none_or(|it| Some(it) == self.console_address())),
-            ("http.hosts", self.http_hosts == new.http_hosts),
-            ("policy", self.policy == new.policy),
-            ("audit", self.audit == new.audit),
-            ("archive", self.archive == new.archive),
-            ("fleet", self.fleet == new.fleet),
-            ("limits", self.limits == new.limits),
-            ("log", self.log == new.log),
-            ("journal.segment-bytes", self.journal.segment_bytes == new.journal.segment_bytes),
-        ];
-        fixed.into_iter().filter(|(_, same)| !same).map(|(key, _)| key).collect()
-    }
-}
-
 /// Logs the APIs that pass WebSockets, because a policy that permits writes also permits those.
 pub(super) fn log_websocket_apis(config: &Config) {
     let apis: Vec<_> = config.websocket_apis().iter().map(ToString::to_string).collect();

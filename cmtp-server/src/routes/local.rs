@@ -95,16 +95,12 @@ impl Local {
     }
 }
 
-impl Services {
-    /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
-    pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name) || TABLE.iter().any(|(built_in, ..)| *built_in == name)
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Returns all names as a comma-separated list, for error messages.
-    pub(crate) fn names(&self) -> String {
-        let own = self.0.keys().map(String::as_str);
-        let names: Vec<_> = TABLE.iter().map(|(name, ..)| *name).chain(own).collect();
-        names.join(", ")
+    #[test]
+    fn the_table_has_every_built_in_name() {
+        assert_eq!(Vec::from_iter(TABLE.iter().map(|(name, ..)| *name)), Services::BUILT_IN);
     }
 }

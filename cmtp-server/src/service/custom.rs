@@ -27,11 +27,38 @@ use crate::service::Service;
 pub struct Services(pub(crate) BTreeMap<String, Arc<dyn Service>>);
 
 impl Services {
+    /// The names that every node has a service for.
+    pub(crate) const BUILT_IN: [&str; 11] = [
+        "echo",
+        "time",
+        "ticks",
+        "hello",
+        "whoami",
+        "state",
+        "registrar",
+        "log",
+        "audit",
+        "channels",
+        "assembly",
+    ];
+
     /// Adds a service. If it has the name of a built-in service, such as `echo`, it replaces that
     /// service in configured routes.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, service: impl Service + 'static) -> Self {
         self.0.insert(name.into(), Arc::new(service));
         self
+    }
+
+    /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name) || Self::BUILT_IN.contains(&name)
+    }
+
+    /// Returns all names as a comma-separated list, for error messages.
+    pub(crate) fn names(&self) -> String {
+        let own = self.0.keys().map(String::as_str);
+        let names: Vec<_> = Self::BUILT_IN.into_iter().chain(own).collect();
+        names.join(", ")
     }
 }
