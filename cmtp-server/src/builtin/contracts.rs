@@ -152,11 +152,14 @@ impl Assembly {
     }
 }
 
-impl Planner for Arc<Assembly> {
+/// The service of an [`Assembly`], which shares it with the workers.
+pub(crate) struct AssemblyService(pub(crate) Arc<Assembly>);
+
+impl Planner for AssemblyService {
     fn plan(&self, &plan::Request { call, .. }: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         let mut plan = match call.target.is_write() {
-            true => Plan::new(Execution(self), Handling::default()),
+            true => Plan::new(Execution(&self.0), Handling::default()),
             false => Plan::stored(self),
         };
         // A worker cannot be stopped, so its time must count against the caller's journal quota.
@@ -168,9 +171,9 @@ impl Planner for Arc<Assembly> {
     }
 }
 
-impl Reader for Arc<Assembly> {
+impl Reader for AssemblyService {
     async fn read(&self, context: &mut Context<'_, '_>) -> Result<Reply, Refusal> {
-        self.query(&Invocation::read(context)?, context.budget.account()).await
+        self.0.query(&Invocation::read(context)?, context.budget.account()).await
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::builtin::consensus::ConsensusService;
-use crate::builtin::contracts::Assembly;
+use crate::builtin::contracts::{Assembly, AssemblyService};
 use crate::builtin::events::audit::Audit;
 use crate::builtin::events::channels::Channels;
 use crate::builtin::evidence::erase::Eraser;
@@ -43,7 +43,8 @@ const TABLE: &[BuiltIn] = &[
         Endpoint::of(it.channels.clone(), Role::Stored, "a channel of events")
     }),
     ("assembly", &["0xA:**", "0xAW:**"], |it| {
-        Endpoint::of(it.assembly.clone(), Role::Stored, "runs contracts; 0xA:code:list lists them")
+        let service = AssemblyService(it.assembly.clone());
+        Endpoint::of(service, Role::Stored, "runs contracts; 0xA:code:list lists them")
     }),
 ];
 

@@ -37,6 +37,16 @@ pub(crate) trait Planner: Send + Sync {
     }
 }
 
+impl<P: Planner> Planner for Arc<P> {
+    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        P::plan(self, request)
+    }
+
+    fn check_head(&self, head: &Head<'_>) -> Result<CheckedHead, Refusal> {
+        P::check_head(self, head)
+    }
+}
+
 /// A request whose body has not been read.
 pub(crate) struct Head<'a> {
     pub(crate) target: &'a Fqmn,

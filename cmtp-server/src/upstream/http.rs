@@ -138,7 +138,7 @@ impl CallKind {
     }
 }
 
-impl Planner for Arc<HttpService> {
+impl Planner for HttpService {
     fn plan(&self, request: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
         let Call { target, origin, .. } = *request.call;
         check_not_expected(target, origin)?;

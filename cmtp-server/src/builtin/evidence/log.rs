@@ -58,11 +58,11 @@ impl Service for LogService {
     }
 }
 
-impl Planner for Arc<LogService> {
+impl Planner for LogService {
     fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         let handling = Handling { only_waits: self.only_waits(call), ..Handling::default() };
-        Ok(Plan::new(&**self as &dyn Service, handling))
+        Ok(Plan::new(self as &dyn Service, handling))
     }
 }
 

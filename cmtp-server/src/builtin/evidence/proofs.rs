@@ -79,14 +79,14 @@ impl Proofs {
     }
 }
 
-impl Planner for Arc<Proofs> {
+impl Planner for Proofs {
     fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         if Wanted::of(request.call).is_none() {
             return self.log.plan(request);
         }
         // [EXP-3] The body is a copy of another message, which an erasure of that one would miss.
         let handling = Handling { bodies: Bodies::AllHashes, ..Handling::default() };
-        let plan = Plan::new(&**self as &dyn Service, handling);
+        let plan = Plan::new(self as &dyn Service, handling);
         Ok(Plan { work: check_plain(request.call).and(plan.work), ..plan })
     }
 }

@@ -6,8 +6,6 @@ mod error;
 mod headers;
 mod responders;
 
-use std::sync::Arc;
-
 use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
@@ -106,7 +104,7 @@ impl Plain {
     }
 }
 
-impl Planner for Arc<Plain> {
+impl Planner for Plain {
     fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         let Call { target, origin, .. } = *request.call;
         check_not_expected(target, origin)?;
