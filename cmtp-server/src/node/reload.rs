@@ -205,7 +205,7 @@ pub(super) fn live(
     Ok(LiveConfig {
         issuers: Arc::new(issuers.reopen(config)?),
         keys: Arc::clone(keys),
-        names: Names::new(config.names.clone(), backends.local.shared.registrar.clone()),
+        names: Box::new(Names::new(config.names.clone(), local.shared.registrar.clone())),
         routes: Routes::open(config, local, bus.as_ref(), keys)?,
         journal_mode: config.journal.mode,
         session: config.session.clone(),

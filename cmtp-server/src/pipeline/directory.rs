@@ -154,7 +154,7 @@ fn candidates<'a>(
     iam: &Iam,
     token: &Token,
 ) -> impl Iterator<Item = Candidate<'a>> + use<'a> {
-    let names = live.names.configured.iter().map(|(name, resolves_to)| {
+    let names = live.names.configured().iter().map(|(name, resolves_to)| {
         let name = format!("0xR:{name}");
         (if serves(live, resolves_to) { name } else { name + TAIL }, false, Some(resolves_to))
     });

@@ -95,7 +95,7 @@ impl<'a> Exchange<'a, '_> {
             address: self.credentials.peer.is_none().then_some(self.credentials.address),
             is_in_node: self.credentials.is_in_node,
             listener_client: self.listener_client,
-            names: &live.names.configured,
+            names: live.names.configured(),
             issuers: &live.issuers,
             may_create: &|key| live.routes.may_create(key, origin),
         })?;

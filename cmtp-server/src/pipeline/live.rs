@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
+use cmtp_codec::Fqmn;
 use cmtp_spec::JournalMode;
 
 use crate::access::issuers::Issuers;
-use crate::builtin::names::Names;
 use crate::config::{Config, SessionSettings};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::routes::Routes;
+use crate::service::configured_names::ConfiguredNames;
 
 /// The configuration in force. A request uses the one that was current when it arrived.
 pub(crate) struct LiveConfig {
     /// The node's keys. The layer key is the actor of the node's layers and the sender on NATS.
     pub(crate) keys: Arc<NodeKeys>,
-    pub(crate) names: Names,
+    pub(crate) names: Box<dyn Resolver>,
     pub(crate) routes: Routes,
     pub(crate) journal_mode: JournalMode,
     pub(crate) body_max: u64,
@@ -31,6 +32,20 @@ impl LiveConfig {
     pub(crate) fn check_gives_evidence(&self) -> Result<(), Refusal> {
         if self.is_rehearsal { Err(Refusal::forbidden(IS_REHEARSAL)) } else { Ok(()) }
     }
+}
+
+/// The names on a node, as the pipeline resolves them.
+pub(crate) trait Resolver: Send + Sync {
+    /// Returns the operator's names.
+    fn configured(&self) -> &ConfiguredNames;
+
+    /// Returns the target with its name in registered form, or `None` if that changes nothing or
+    /// [`Self::resolve`] rejects it.
+    fn canonical(&self, target: &Fqmn) -> Option<Fqmn>;
+
+    /// Resolves `target` by one step, or returns `None` if it is not a name. `seen` lists the names
+    /// already resolved for this request.
+    fn resolve(&self, target: &Fqmn, seen: &mut Vec<String>) -> Result<Option<Fqmn>, Refusal>;
 }
 
 const IS_REHEARSAL: &str = "this node is a copy from `cmtpd restore --test`, and gives no proofs, because they would \

@@ -7,24 +7,19 @@ use cmtp_spec::{Opcode, Status, limits};
 
 use crate::builtin::names::Registrar;
 use crate::builtin::names::spelling::respell;
+use crate::pipeline::live::Resolver;
 use crate::refusal::Refusal;
 use crate::service::configured_names::ConfiguredNames;
 
 /// All names on a node: those configured by the operator and those registered by callers.
 pub(crate) struct Names {
-    pub(crate) configured: ConfiguredNames,
+    configured: ConfiguredNames,
     registered: Registrar,
 }
 
 impl Names {
     pub(crate) fn new(configured: BTreeMap<String, Fqmn>, registered: Registrar) -> Self {
         Self { configured: ConfiguredNames::new(configured), registered }
-    }
-
-    /// Returns the target with its name in registered form, or `None` if that changes nothing or
-    /// [`Names::resolve`] rejects it.
-    pub(crate) fn canonical(&self, target: &Fqmn) -> Option<Fqmn> {
-        self.respelled(target)?.ok()
     }
 
     fn respelled(&self, target: &Fqmn) -> Option<Result<Fqmn, FqmnError>> {
@@ -39,14 +34,18 @@ impl Names {
         let respelled = respell(target.target(), position);
         (respelled != target.target()).then(|| Fqmn::parse_target(&respelled))
     }
+}
 
-    /// Resolves `target` by one step, or returns `None` if it is not a name. `seen` lists the names
-    /// already resolved for this request.
-    pub(crate) fn resolve(
-        &self,
-        target: &Fqmn,
-        seen: &mut Vec<String>,
-    ) -> Result<Option<Fqmn>, Refusal> {
+impl Resolver for Names {
+    fn configured(&self) -> &ConfiguredNames {
+        &self.configured
+    }
+
+    fn canonical(&self, target: &Fqmn) -> Option<Fqmn> {
+        self.respelled(target)?.ok()
+    }
+
+    fn resolve(&self, target: &Fqmn, seen: &mut Vec<String>) -> Result<Option<Fqmn>, Refusal> {
         // [NAM-8] Otherwise a target that is too long in registered form would escape the policies.
         self.respelled(target).transpose().map_err(|error| {
             Refusal::new(
