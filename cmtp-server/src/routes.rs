@@ -31,8 +31,7 @@ use crate::service::Services;
 use crate::service::adapter::Adapter;
 use crate::service::input::DuplexKind;
 use crate::service::plan::{Endpoint, Plan, Planner, Request, Role};
-use crate::upstream::http::external::check_no_token;
-pub(crate) use crate::upstream::http::external::has_token;
+use crate::upstream::external::check_no_token;
 use crate::upstream::http::{HttpService, UpstreamMetrics};
 use crate::upstream::nats;
 

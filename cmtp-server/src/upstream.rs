@@ -6,6 +6,7 @@
 
 mod api;
 pub(crate) mod caller;
+pub(crate) mod external;
 mod fields;
 mod headers;
 pub(crate) mod http;

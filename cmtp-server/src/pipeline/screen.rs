@@ -21,8 +21,9 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::final_target;
 use crate::pipeline::{forward, withhold};
 use crate::refusal::{Refusal, upload_too_large};
-use crate::routes::{Route, has_token};
+use crate::routes::Route;
 use crate::storage::quota::Payer;
+use crate::upstream::external::has_token;
 
 /// The result of the checks.
 #[derive(Default)]

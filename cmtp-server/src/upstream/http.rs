@@ -9,7 +9,7 @@ mod check;
 mod connections;
 mod duplex;
 mod echo;
-pub(crate) mod external;
+mod external;
 mod failure;
 mod grpc;
 mod health;
@@ -57,6 +57,7 @@ use crate::service::input::{DuplexKind, DuplexSettings};
 use crate::service::plan::{self, CheckedHead, Handling, Head, Needs, OnStop, Plan, Planner};
 use crate::upstream::api::client_address;
 use crate::upstream::caller::ascii;
+use crate::upstream::external::check_no_token;
 use crate::upstream::fields::{bad, literal};
 use crate::upstream::headers::HeaderFilter;
 use crate::upstream::http::api::{ApiCall, ApiMapper, BodyRule, CallBody, Mapped};
@@ -336,7 +337,7 @@ impl HttpService {
         };
         if self.responses.is_external {
             // The pipeline has made this check already, but a name may have changed its target since.
-            external::check_no_token(origin, request.issuers)?;
+            check_no_token(origin, request.issuers)?;
             external::remove_credentials(
                 &mut headers,
                 !self.credentials.is_empty(),

@@ -12,6 +12,7 @@ use crate::refusal::Refusal;
 use crate::service::Call;
 use crate::upstream::api::IDEMPOTENCY_KEY;
 use crate::upstream::caller::CallerHeaders;
+use crate::upstream::external::is_internal;
 use crate::upstream::headers::{ValueBuffer, replaced_field};
 use crate::upstream::http::request::RequestLine;
 use crate::upstream::http::reuse::METHODS_WITH_BODY;
@@ -28,7 +29,7 @@ impl HttpService {
         let is_replaced = |name: &&str| {
             let is_alike = |own: &HeaderName| with_hyphens(own.as_str()) == with_hyphens(name);
             self.credentials.iter().any(|(own, _)| is_alike(own))
-                || is_external && external::is_internal(name)
+                || is_external && is_internal(name)
         };
         replaced_field(origin.fields().filter_map(header_name).filter(is_replaced))
     }
