@@ -18,7 +18,7 @@ use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
 use crate::access::issuers::Issuers;
 use crate::builtin::evidence::proofs::Proofs;
 use crate::builtin::looks::Looks;
-use crate::builtin::state::{State, is_below};
+use crate::builtin::state::State;
 use crate::config::{
     Bus, ClientAddress, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig,
     StoreMax, WithheldPaths, api_of, read_spelling, spelled,
@@ -29,6 +29,7 @@ use crate::routes::local::{BuiltIns, Local};
 use crate::routes::misrouted::NewKeys;
 use crate::service::Services;
 use crate::service::adapter::Adapter;
+use crate::service::fields::is_below;
 use crate::service::input::DuplexKind;
 use crate::service::plan::{Endpoint, Plan, Planner, Request, Role};
 use crate::upstream::external::check_no_token;

@@ -18,7 +18,7 @@ mod written;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Status};
 
 use crate::builtin::state::batch::Batch;
@@ -32,7 +32,7 @@ use crate::builtin::state::written::is_batch;
 pub(crate) use crate::builtin::state::written::{RecordedWrite, Written, written};
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::service::fields::{self, number};
+use crate::service::fields::{self, is_below, number};
 use crate::service::order::{Command, View, key};
 use crate::service::plan::{Context, Plan, Planner, Reader, Request};
 use crate::service::{Call, Reply};
@@ -151,14 +151,6 @@ impl Reader for State {
         let mut page = list::keys(&self.rows, call, &(context.rights)())?;
         inline::add_values(&mut page.keys, &self.values, call, context.budget).await?;
         Ok(page.reply())
-    }
-}
-
-/// Whether a request addresses the keys below its target: a listing or a batch.
-pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
-    match target.is_write() {
-        true => matches!(is_batch(origin), Ok(true)),
-        false => matches!(Verb::of(origin), Ok(Some(Verb::List))),
     }
 }
 

@@ -3,11 +3,10 @@
 use cmtp_codec::{Element, Fqmn, Layer};
 use cmtp_spec::{binding, limits};
 
-use crate::builtin::state::is_below;
 use crate::config::read_spelling;
 use crate::refusal::Refusal;
 use crate::routes::{Route, Routes};
-use crate::service::fields::expects_state;
+use crate::service::fields::{expects_state, is_below};
 use crate::service::plan::Role;
 
 impl Routes {

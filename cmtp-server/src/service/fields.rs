@@ -47,6 +47,12 @@ pub(crate) fn expects_state(origin: &Layer) -> bool {
     values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state")
 }
 
+/// Whether a request to State addresses the keys below its target: a listing or a batch.
+pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
+    let wanted = if target.is_write() { BATCH } else { LIST };
+    text(origin, VERB).is_ok_and(|verb| verb == Some(wanted))
+}
+
 /// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another
 /// service.
 pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
@@ -116,6 +122,10 @@ const UNIQUE: [&str; 18] = [
 ];
 /// Field that selects an operation other than the default for the target.
 pub(crate) const VERB: &str = "verb";
+/// Value of the `verb` field for a batch.
+pub(crate) const BATCH: &str = "batch";
+/// Value of the `verb` field for a listing of keys.
+pub(crate) const LIST: &str = "list";
 /// Field that names a consumer group.
 pub(crate) const GROUP: &str = "group";
 /// The field that carries the `next` of a listing's previous page.

@@ -11,10 +11,10 @@ use crate::builtin::state::rows::Rows;
 use crate::builtin::state::values::Values;
 use crate::builtin::state::version::{TTL, Value};
 use crate::builtin::state::write::{Write, check};
-use crate::builtin::state::written::{BATCH, BatchResponse, KeyVersion};
+use crate::builtin::state::written::{BatchResponse, KeyVersion};
 use crate::refusal::Refusal;
 use crate::service::Reply;
-use crate::service::fields::{VERB, text};
+use crate::service::fields::{BATCH, VERB, text};
 use crate::service::order::{Command, Decision, View, key};
 use crate::service::plan::Request;
 

@@ -9,7 +9,7 @@ use crate::builtin::state::cursor;
 use crate::builtin::state::rows::{KeyState, Rows, Version, key_of, key_prefix};
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::service::fields::{AFTER, VERB, number, text};
+use crate::service::fields::{AFTER, LIST, VERB, number, text};
 use crate::service::order::{View, key, prefix_end};
 use crate::service::{Call, Reply};
 
@@ -60,7 +60,7 @@ impl Verb {
     pub(crate) fn of(origin: &Layer) -> Result<Option<Self>, Refusal> {
         match text(origin, VERB)? {
             None => Ok(None),
-            Some("list") => Ok(Some(Self::List)),
+            Some(LIST) => Ok(Some(Self::List)),
             Some("history") => Ok(Some(Self::History)),
             Some(other) => {
                 let detail =

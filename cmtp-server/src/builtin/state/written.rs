@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::builtin::state::version::{TTL, Value, VersionInfo};
 use crate::refusal::Refusal;
-use crate::service::fields::{VERB, number, text};
+use crate::service::fields::{BATCH, VERB, number, text};
 use crate::service::order::{key, successful_write, written_target};
 
 /// The result of a write to one key.
@@ -106,6 +106,3 @@ fn read_batch(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Writte
     });
     Some(written.collect())
 }
-
-/// Value of the `verb` field for a batch.
-pub(super) const BATCH: &str = "batch";
