@@ -21,6 +21,7 @@ pub(crate) mod repair;
 pub(crate) mod repeat;
 pub(crate) mod replaced;
 pub(crate) mod replica;
+mod routes;
 mod stream_ends;
 mod timestamps;
 pub(crate) mod warnings;
@@ -33,6 +34,7 @@ use cmtp_client::Identity;
 use cmtp_codec::{Digest, PublicKey};
 pub use error::NodeError;
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -45,6 +47,7 @@ use crate::node::archive::Archiving;
 use crate::node::monitor::Monitor;
 use crate::node::postponed::Postponed;
 use crate::node::reload::Backends;
+use crate::node::routes::RouteServices;
 use crate::node::warnings::WarningSubject;
 use crate::pipeline::Pipeline;
 use crate::pipeline::unauthenticated::refusals::Refusals;
@@ -58,6 +61,7 @@ pub struct Node {
     changing: tokio::sync::Mutex<Option<Digest>>,
     postponed: parking_lot::Mutex<Vec<Postponed>>,
     backends: Backends,
+    route_services: watch::Sender<Arc<RouteServices>>,
     /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
     archiving: Option<Archiving>,
@@ -75,6 +79,11 @@ impl Node {
     /// Returns the source of inclusion proofs.
     pub(crate) const fn log_service(&self) -> &Arc<LogService> {
         &self.backends.local.shared.log
+    }
+
+    /// Returns the services of the configuration in force.
+    pub(crate) fn route_services(&self) -> Arc<RouteServices> {
+        Arc::clone(&self.route_services.borrow())
     }
 
     /// Returns the source of health and metrics reports.

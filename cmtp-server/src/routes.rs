@@ -1,6 +1,6 @@
 //! The route table, which maps each target to an upstream or to a service in the node.
 //!
-//! [`local`] lists the built-in services and their default targets.
+//! The node opens the services, and the table only holds them.
 
 pub(crate) mod local;
 mod misrouted;
@@ -13,43 +13,28 @@ use cmtp_codec::http::{
     ApiDescription, ApiName, RouteDescription, header_name, is_secret, with_hyphens,
 };
 use cmtp_codec::{Fqmn, Layer, Pattern, VARINT_MAX};
-use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
+use cmtp_spec::{JournalMode, Opcode, Status, limits};
 
 use crate::access::issuers::Issuers;
-use crate::builtin::evidence::proofs::Proofs;
-use crate::builtin::looks::Looks;
-use crate::builtin::state::State;
 use crate::config::{
-    Bus, ClientAddress, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig,
-    StoreMax, WithheldPaths, api_of, read_spelling, spelled,
+    ClientAddress, Config, Destination, RouteConfig, StoreMax, WithheldPaths, api_of,
+    read_spelling, spelled,
 };
-use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::routes::local::{BuiltIns, Local};
 use crate::routes::misrouted::NewKeys;
-use crate::service::Services;
-use crate::service::adapter::Adapter;
 use crate::service::fields::is_below;
 use crate::service::input::DuplexKind;
-use crate::service::plan::{Endpoint, Plan, Planner, Request, Role};
+use crate::service::plan::{Endpoint, Role};
 use crate::upstream::external::check_no_token;
-use crate::upstream::http::{HttpService, UpstreamMetrics};
-use crate::upstream::nats;
 
 /// The route table. The first route that matches a target wins.
 pub(crate) struct Routes {
     table: Vec<Route>,
     /// Differs from that of every other table in this process.
     version: u64,
-    upstreams: Vec<Arc<HttpService>>,
-    plain_services: Vec<Arc<nats::Plain>>,
     /// The APIs that have withheld paths.
     withheld: Vec<(ApiName, WithheldPaths)>,
-    state: State,
-    pub(crate) proofs: Arc<Proofs>,
-    pub(crate) metrics: UpstreamMetrics,
-    /// One for each route that a cluster member cannot open.
-    warnings: Vec<String>,
+    has_value: Box<dyn Fn(&Fqmn) -> bool + Send + Sync>,
 }
 
 /// A target pattern and the service that handles it.
@@ -84,148 +69,18 @@ pub(crate) struct RouteNumber {
 }
 
 impl Routes {
-    /// Builds the table.
-    pub(crate) fn open(
+    /// Creates the table. `has_value` returns whether State has a value for a target.
+    pub(crate) fn new(
+        table: Vec<Route>,
         config: &Config,
-        local: &Local,
-        bus: Option<&nats::Bus>,
-        keys: &Arc<NodeKeys>,
-    ) -> Result<Self, RouteError> {
-        let built_in = |(target, service, journal): (&str, Arc<Endpoint>, _)| {
-            let (pattern, serves_writes) = read_spelling(target);
-            let pattern = Pattern::parse(&pattern)
-                .map_err(|_built_in| RouteError::no_service(target, &local.own))?;
-            // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
-            let timeout =
-                if target == ERASE { limits::NOT_AFTER_MAX } else { limits::SERVICE_DEADLINE };
-            let new_keys = config.state.prefixes.clone().map_or(NewKeys::Marked, NewKeys::Listed);
-            Ok(Route {
-                pattern,
-                serves_writes,
-                secrets: Vec::new(),
-                is_external: false,
-                service,
-                timeout: Duration::from_secs(timeout),
-                journal,
-                about: None,
-                new_keys,
-                accepts_peers: true,
-                duplex: Vec::new(),
-                gateway: None,
-            })
-        };
-        let mode = config.journal.mode;
-        let BuiltIns { team, sessions, operator, eraser, log, consensus, .. } = &local.shared;
-        let team = |role| Adapter::of(team.clone(), role);
-        let sessions = Adapter::of(sessions.clone(), Role::Repeatable);
-        let operator = Adapter::of(operator.clone(), Role::Operator);
-        let proofs = Arc::new(Proofs::new(log, config));
-        let log = Endpoint::of(log.clone(), Role::Plain, "");
-        // These come first so that no configured route can redirect them. Most of them skip the
-        // scope and policy checks, which is safe only for the node's own services.
-        let mut own = vec![
-            // [TEM-1] A node MUST serve these itself.
-            (binding::TEAM_LIST, team(Role::Operator), mode),
-            (binding::TEAM_ADD, team(Role::Repeatable), JournalMode::WAL),
-            (binding::TEAM_INVITE, team(Role::Repeatable), JournalMode::WAL),
-            (binding::TEAM_REMOVE, team(Role::Repeatable), JournalMode::WAL),
-            // [LOG-19] A restore revives used invitations, so a join waits like any other write.
-            (binding::SESSION_JOIN, team(Role::Plain), JournalMode::WAL),
-            (binding::SESSION_PATTERN, sessions.clone(), JournalMode::WAL),
-            (SESSION_WRITES, sessions, JournalMode::WAL),
-            (binding::LOG_CHECKPOINT, log, mode),
-            (binding::LOG_PROOF, Endpoint::of(Arc::clone(&proofs), Role::Plain, ""), mode),
-            (ERASE, Adapter::of(eraser.clone(), Role::Repeatable), JournalMode::WAL),
-            (binding::NODE_STATUS, operator.clone(), mode),
-            (binding::NODE_SESSIONS, operator, mode),
-        ];
-        if let Some(consensus) = consensus {
-            for target in [binding::CLUSTER_STATUS, binding::CLUSTER_WITNESSES] {
-                own.push((target, Adapter::of(consensus.clone(), Role::Plain), mode));
-            }
-        }
-        let mut routes = own.into_iter().map(built_in).collect::<Result<Vec<_>, _>>()?;
-        if let Some(ConsoleSettings { api, .. }) = &config.console {
-            let looks =
-                Endpoint::of(Looks::new(config), Role::Api, "records the requests to the console");
-            let gateway = Arc::new(Looks::describe(api, limits::SERVICE_DEADLINE * 1000));
-            for pattern in [api.root(), api.below()]
-                .into_iter()
-                .flat_map(|it| [spelled(it, false), spelled(it, true)])
-            {
-                let route = built_in((&pattern, Arc::clone(&looks), JournalMode::WAL))?;
-                routes.push(Route { gateway: Some(Arc::clone(&gateway)), ..route });
-            }
-        }
-        let (table, upstreams, metrics, warnings) = Default::default();
-        let version = OPENED.fetch_add(1, Ordering::Relaxed);
-        let mut all = Self {
+        has_value: impl Fn(&Fqmn) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self {
             table,
-            version,
-            upstreams,
-            plain_services: Vec::new(),
-            withheld: Vec::new(),
-            state: local.shared.state.clone(),
-            proofs,
-            metrics,
-            warnings,
-        };
-        for route in &config.routes {
-            let opened = match all.open_route(route, bus, config, local, keys) {
-                // [CLU-25] The route comes from the journal, and must not keep a member from leading.
-                Err(error) if local.shared.consensus.is_some() => {
-                    let warning = format!(
-                        "this member rejects the requests of a route: {}; fix that, and move the \
-                         leadership with `cmtpd cluster transfer`",
-                        error.describe()
-                    );
-                    tracing::error!("{warning}");
-                    all.warnings.push(warning);
-                    Route::new(route, config, Endpoint::of(Unopened, role_of(route), ""))
-                }
-                opened => opened?,
-            };
-            let Some(api) = route.api() else {
-                routes.push(opened);
-                continue;
-            };
-            all.withheld.extend(api_withheld(route));
-            for serves_writes in [false, true] {
-                for pattern in [api.root().clone(), api.below().clone()] {
-                    routes.push(Route { pattern, serves_writes, ..opened.clone() });
-                }
-            }
+            version: OPENED.fetch_add(1, Ordering::Relaxed),
+            withheld: config.routes.iter().filter_map(api_withheld).collect(),
+            has_value: Box::new(has_value),
         }
-        for (target, service) in local.targets() {
-            routes.push(built_in((target, service.clone(), mode))?);
-        }
-        Ok(Self { table: routes, ..all })
-    }
-
-    /// Checks that this machine has what the configured routes need, without connecting to anything.
-    pub(crate) fn check(
-        config: &Config,
-        own: &Services,
-        keys: &Arc<NodeKeys>,
-    ) -> Result<(), RouteError> {
-        for route in &config.routes {
-            let target = route.target.to_string();
-            match route.service() {
-                Destination::Local(name) if !own.has(name) => {
-                    return Err(RouteError::no_service(name, own));
-                }
-                Destination::Nats(_) | Destination::PlainNats(_) if config.bus == Bus::Local => {
-                    return Err(RouteError::NoBus { target });
-                }
-                Destination::Http(http) => {
-                    let opened =
-                        HttpService::open(route, http, config, keys, &UpstreamMetrics::default());
-                    opened.map_err(|error| RouteError::Http { target, error })?;
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     /// Returns each route's pattern and whether it serves writes, except for the protocol's own
@@ -233,27 +88,6 @@ impl Routes {
     pub(crate) fn patterns(&self) -> impl Iterator<Item = (&Pattern, bool)> {
         let patterns = self.table.iter().map(|route| (&route.pattern, route.serves_writes));
         patterns.filter(|(pattern, _)| pattern.opcode() != Opcode::I)
-    }
-
-    /// Whether all upstreams of some HTTP route have failed recently.
-    pub(crate) fn has_unusable_service(&self) -> bool {
-        self.upstreams.iter().any(|it| it.is_unusable())
-    }
-
-    /// Returns a warning for each route that could not be opened, and for each API whose service is down.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let on_http = self.upstreams.iter().flat_map(|it| it.warnings());
-        let on_nats = self.plain_services.iter().filter_map(|it| it.failing_api());
-        let on_nats = on_nats.map(|api| format!("no upstream of the API {} responds", api.name));
-        self.warnings.iter().cloned().chain(on_http).chain(on_nats).collect()
-    }
-
-    /// Takes the addresses and failures of the same upstreams in the table that a reload replaces.
-    pub(crate) fn inherit(&self, old: &Self) {
-        self.metrics.inherit(&old.metrics);
-        for service in &self.plain_services {
-            old.plain_services.iter().for_each(|it| service.inherit(it));
-        }
     }
 
     pub(crate) const fn withholds(&self) -> bool {
@@ -295,55 +129,50 @@ impl Routes {
     pub(crate) fn numbered(&self, number: RouteNumber) -> Option<&Route> {
         self.table.get(number.position).filter(|_| number.version == self.version)
     }
-
-    fn open_route(
-        &mut self,
-        route: &RouteConfig,
-        bus: Option<&nats::Bus>,
-        config: &Config,
-        local: &Local,
-        keys: &Arc<NodeKeys>,
-    ) -> Result<Route, RouteError> {
-        let service = match route.service() {
-            Destination::Local(name) => {
-                local.find(name).ok_or_else(|| RouteError::no_service(name, &local.own))?
-            }
-            Destination::Nats(_) | Destination::PlainNats(_) => {
-                let bus =
-                    bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
-                if route.actors.is_empty() {
-                    let service = Arc::new(nats::Plain::new(
-                        bus,
-                        route,
-                        config,
-                        &self.metrics.skipped_values,
-                    ));
-                    self.plain_services.push(Arc::clone(&service));
-                    let has_no_reads = api_of(route).is_some_and(|api| api.reads.is_empty());
-                    let about = if has_no_reads { "on NATS; takes only writes" } else { "" };
-                    Endpoint::of(service, role_of(route), about)
-                } else {
-                    let service = Arc::new(nats::Layered::new(bus, route, config.body_max, keys));
-                    let subject = route.subject().map(str::to_owned);
-                    Endpoint::of(Adapter { service, subject }, Role::Layered, "")
-                }
-            }
-            Destination::Http(http) => {
-                let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
-                let service = HttpService::open(route, http, config, keys, &self.metrics);
-                let service = Arc::new(service.map_err(invalid)?);
-                service.start_checks();
-                self.upstreams.push(Arc::clone(&service));
-                Endpoint::of(service, role_of(route), "")
-            }
-            // `service` never returns this.
-            Destination::ForPeers(_) => Endpoint::of(Unopened, Role::Plain, ""),
-        };
-        Ok(Route::new(route, config, service))
-    }
 }
 
 impl Route {
+    /// Creates the route to a built-in service. Returns `None` if `target` is no pattern.
+    pub(crate) fn built_in(
+        target: &str,
+        service: Arc<Endpoint>,
+        journal: JournalMode,
+        config: &Config,
+    ) -> Option<Self> {
+        let (pattern, serves_writes) = read_spelling(target);
+        Some(Self {
+            pattern: Pattern::parse(&pattern).ok()?,
+            serves_writes,
+            secrets: Vec::new(),
+            is_external: false,
+            service,
+            timeout: Duration::from_secs(limits::SERVICE_DEADLINE),
+            journal,
+            about: None,
+            new_keys: config.state.prefixes.clone().map_or(NewKeys::Marked, NewKeys::Listed),
+            accepts_peers: true,
+            duplex: Vec::new(),
+            gateway: None,
+        })
+    }
+
+    /// Creates the rows of a configured route. An API has four: reads and writes, at and below its root.
+    pub(crate) fn configured(
+        route: &RouteConfig,
+        config: &Config,
+        service: Arc<Endpoint>,
+    ) -> Vec<Self> {
+        let opened = Self::new(route, config, service);
+        let Some(api) = route.api() else { return vec![opened] };
+        let mut rows = Vec::new();
+        for serves_writes in [false, true] {
+            for pattern in [api.root().clone(), api.below().clone()] {
+                rows.push(Self { pattern, serves_writes, ..opened.clone() });
+            }
+        }
+        rows
+    }
+
     fn new(route: &RouteConfig, config: &Config, service: Arc<Endpoint>) -> Self {
         let api = api_of(route);
         Self {
@@ -415,10 +244,6 @@ impl Route {
     }
 }
 
-fn role_of(route: &RouteConfig) -> Role {
-    if route.api().is_some() { Role::Api } else { Role::Plain }
-}
-
 /// Returns the name of an API route and its withheld paths, if it has any.
 fn api_withheld(route: &RouteConfig) -> Option<(ApiName, WithheldPaths)> {
     let api = api_of(route).filter(|api| !api.withheld.is_empty())?;
@@ -472,44 +297,5 @@ fn describe(route: &RouteConfig, config: &Config) -> Option<RouteDescription> {
     })
 }
 
-/// [CLU-25] Replaces the service of a route that a cluster member cannot open.
-struct Unopened;
-
-impl Planner for Unopened {
-    fn plan(&self, _request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
-        let detail = "the cluster's leader cannot open this route; its log has the cause";
-        Err(Refusal::unavailable(detail).without_effect())
-    }
-}
-
-/// An error in opening a route.
-#[derive(Debug)]
-pub(crate) enum RouteError {
-    /// The route for `target` needs NATS, which is not configured.
-    NoBus { target: String },
-    /// No local service is called `name`. `known` lists the valid names.
-    NoService { name: String, known: String },
-    /// The files of an HTTP route cannot be read.
-    Http { target: String, error: HttpRouteError },
-}
-
-impl RouteError {
-    fn describe(&self) -> String {
-        match self {
-            Self::NoBus { target } => format!("{target} needs NATS"),
-            Self::NoService { name, .. } => format!("there is no local service {name}"),
-            Self::Http { target, error } => format!("{target}: {error}"),
-        }
-    }
-
-    pub(crate) fn no_service(name: &str, services: &Services) -> Self {
-        Self::NoService { name: name.to_owned(), known: services.names() }
-    }
-}
-
 /// The number of tables that this process has opened.
 static OPENED: AtomicU64 = AtomicU64::new(0);
-/// The target that the operator calls to erase a message.
-const ERASE: &str = "0xIW:erase";
-/// The write form of [`binding::SESSION_PATTERN`].
-const SESSION_WRITES: &str = "0xIW:session:*";

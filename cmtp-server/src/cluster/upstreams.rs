@@ -21,7 +21,7 @@ impl MemberState {
         loop {
             sleep(CHECK_INTERVAL).await;
             // Nothing is probed until requests fail.
-            if !node.pipeline().live().routes.has_unusable_service() {
+            if !node.route_services().has_unusable_service() {
                 continue;
             }
             if let Some(better) = self.better_connected(epoch).await {

@@ -12,6 +12,7 @@ use cmtp_spec::{FieldIndex, Opcode};
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::RwLock;
 
+use crate::builtin::evidence::proofs::Proofs;
 use crate::gateway::link::LinkKeys;
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
@@ -30,6 +31,7 @@ pub(crate) struct InProcess {
 pub(crate) struct Current {
     pub(crate) node: Arc<Node>,
     pub(crate) live: Arc<LiveConfig>,
+    pub(crate) proofs: Arc<Proofs>,
     pub(crate) session: Session,
     pub(crate) links: LinkKeys,
     users: Arc<Users>,
@@ -88,6 +90,7 @@ impl InProcess {
 impl Current {
     fn new(node: Arc<Node>, users: Arc<Users>) -> Result<Self, String> {
         let live = node.pipeline().live();
+        let proofs = Arc::clone(&node.route_services().proofs);
         let session = Session::open(node.pipeline(), &users)?;
         let route = |name: &ApiName| {
             let root = Fqmn::parse_target(&name.root().to_string()).ok()?;
@@ -101,7 +104,7 @@ impl Current {
             Some((name.clone(), Arc::new(Route::from(description))))
         };
         let routes = live.config.listener_apis().filter_map(route).collect();
-        Ok(Self { links: LinkKeys::new(&live.keys), node, live, session, users, routes })
+        Ok(Self { links: LinkKeys::new(&live.keys), node, live, proofs, session, users, routes })
     }
 }
 

@@ -26,8 +26,8 @@ use crate::node::postponed::Postponed;
 use crate::node::recovery::{NodeNotes, RecoveredState};
 use crate::node::reload::live;
 use crate::node::replica::Replica;
+use crate::node::routes::check_routes;
 use crate::node_keys::{NodeKeys, format};
-use crate::routes::Routes;
 use crate::service::Services;
 use crate::storage::cluster::Epoch;
 use crate::storage::journal::{Draft, Journal, JournalError};
@@ -116,7 +116,7 @@ impl Standby {
         self.issuers.reopen(&config)?;
         let keys = self.replica.journal().signing();
         settings.checked_peers(&keys.public())?;
-        Ok(Routes::check(&config, &self.services, &keys)?)
+        Ok(check_routes(&config, &self.services, &keys)?)
     }
 
     /// [CLU-51] Removes the names from the files that [`SharedSettings::with_first_api_keys`] has read.

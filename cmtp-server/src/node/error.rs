@@ -6,8 +6,8 @@ use cmtp_policy::PolicyError;
 
 use crate::access::issuers::IssuerOpenError;
 use crate::config::{ConfigError, PeersError};
+use crate::node::routes::RouteError;
 use crate::node_keys::NodeKeysError;
-use crate::routes::RouteError;
 use crate::service::Services;
 use crate::storage::journal::{JournalError, JournalOpenError};
 use crate::storage::ledger::RebuildError;

@@ -12,12 +12,14 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
+use tokio::sync::watch;
 
 use crate::builtin::operator::{ActiveSettings, NodeStatus};
 use crate::clock::{Micros, now, now_seconds};
 use crate::config::Config;
 use crate::node::epoch::Standby;
 use crate::node::reload::clock_warning;
+use crate::node::routes::RouteServices;
 use crate::node::warnings::Warnings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
@@ -30,6 +32,7 @@ use crate::upstream::peer::PeerStatus;
 /// The source of a node's health and metrics reports.
 pub(crate) struct Monitor {
     pipeline: Arc<Pipeline>,
+    route_services: watch::Receiver<Arc<RouteServices>>,
     counters: Counters,
     pub(super) warnings: Warnings,
     /// Whether entries are published to JetStream.
@@ -43,7 +46,7 @@ pub(crate) struct Monitor {
     pub(super) archived: AtomicU64,
     pub(super) has_archive: AtomicBool,
     /// Whether the node must not serve until it has heard from its fleet.
-    pub(super) awaits_fleet: tokio::sync::watch::Sender<bool>,
+    pub(super) awaits_fleet: watch::Sender<bool>,
 }
 
 /// Metrics of the subsystems outside the request pipeline.
@@ -76,6 +79,7 @@ struct Witness {
 impl Monitor {
     pub(super) fn new(
         pipeline: Arc<Pipeline>,
+        route_services: watch::Receiver<Arc<RouteServices>>,
         counters: Counters,
         publishes: bool,
         witnesses: Vec<VerifierKey>,
@@ -84,6 +88,7 @@ impl Monitor {
         let (warnings, oldest_unstamped, archived, has_archive, awaits_fleet) = Default::default();
         Self {
             pipeline,
+            route_services,
             counters,
             warnings,
             publishes,
@@ -105,6 +110,10 @@ impl Monitor {
             peers: self.peers(),
             settings: self.settings(),
         }
+    }
+
+    fn route_services(&self) -> Arc<RouteServices> {
+        Arc::clone(&self.route_services.borrow())
     }
 
     fn peers(&self) -> Vec<PeerStatus> {
@@ -168,8 +177,9 @@ impl Monitor {
         all.extend(self.counters.member_warnings.lines());
         all.extend(self.counters.bus.troubles.lines());
         all.extend(self.pipeline.live().issuers.troubles());
-        all.extend(self.pipeline.live().routes.warnings());
-        all.extend(self.pipeline.live().routes.proofs.exporter.trouble());
+        let services = self.route_services();
+        all.extend(services.warnings());
+        all.extend(services.proofs.exporter.trouble());
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
@@ -195,7 +205,7 @@ impl Monitor {
             self.counters.journal.register(registry);
             self.register_log(registry);
             peers::register(registry, &self.peers());
-            self.pipeline.live().routes.metrics.register(registry);
+            self.route_services().metrics.register(registry);
             self.counters.bus.register(registry);
             if self.publishes {
                 self.counters.audit.register(registry, ledger.journal.follow().durable());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cmtp_spec::{SECOND, limits};
 use futures::future::BoxFuture;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::Iam;
@@ -35,7 +35,7 @@ use crate::node::lost_entries::FailOn;
 use crate::node::monitor::{Counters, Monitor};
 use crate::node::postponed::Postponed;
 use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
-use crate::node::reload::{Backends, live, log_websocket_apis};
+use crate::node::reload::{Backends, Prepared, live, log_websocket_apis};
 use crate::node_keys::{CurrentKeys, NodeKeys, format};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::routes::local::{BuiltIns, Local};
@@ -236,7 +236,8 @@ impl Node {
         };
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
         let backends = Backends { local: Local::open(shared, services), bus };
-        let live = live(config, &backends, issuers, &keys)?;
+        let Prepared { live, services } = live(config, &backends, issuers, &keys)?;
+        let (route_services, monitored) = watch::channel(Arc::new(services));
         log_websocket_apis(config);
         log.keep_marked(keys.list().marks().collect());
         let no_writes_until = followed.map(writes_resume_at);
@@ -255,7 +256,8 @@ impl Node {
         let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
         let witnesses = config.log.witnesses.iter().map(|witness| witness.key.clone()).collect();
         let publishes = publishing.is_some();
-        let monitor = Monitor::new(Arc::clone(&pipeline), counters, publishes, witnesses, cluster);
+        let monitor =
+            Monitor::new(Arc::clone(&pipeline), monitored, counters, publishes, witnesses, cluster);
         let monitor = Arc::new(monitor);
         // A weak reference avoids a cycle, because the node owns its services.
         let watched = Arc::downgrade(&monitor);
@@ -266,6 +268,7 @@ impl Node {
             changing: tokio::sync::Mutex::default(),
             postponed: parking_lot::Mutex::default(),
             backends,
+            route_services,
             _publishing: publishing,
             monitor,
             data: config.data.clone(),

@@ -17,10 +17,10 @@ use crate::node::error::{NodeError, unless_full};
 use crate::node::postponed::Postponed;
 use crate::node::recovery::NodeNotes;
 use crate::node::repeat::Removals;
+use crate::node::routes::RouteServices;
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
-use crate::routes::Routes;
 use crate::routes::local::{BuiltIns, Local};
 use crate::storage::journal::{Draft, Journal};
 use crate::storage::ledger::RebuildError;
@@ -30,6 +30,12 @@ use crate::upstream::nats::Bus;
 pub(super) struct Backends {
     pub(super) local: Local,
     pub(super) bus: Option<Bus>,
+}
+
+/// A configuration whose services are open, and that is not yet in force.
+pub(super) struct Prepared {
+    pub(super) live: LiveConfig,
+    pub(super) services: RouteServices,
 }
 
 impl Node {
@@ -118,7 +124,7 @@ impl Node {
     }
 
     /// Sends new keys to clients and services, and uses them for tokens and new requests.
-    pub(super) fn announce(&self, keys: &Arc<NodeKeys>, live: LiveConfig) {
+    pub(super) fn announce(&self, keys: &Arc<NodeKeys>, live: Prepared) {
         if let Some(bus) = &self.backends.bus {
             bus.renew(Arc::clone(keys));
         }
@@ -128,8 +134,10 @@ impl Node {
     }
 
     /// Activates `live`. Its upstreams keep their addresses and their failures.
-    pub(super) fn set_live(&self, live: LiveConfig) {
-        live.routes.inherit(&self.pipeline.live().routes);
+    pub(super) fn set_live(&self, Prepared { live, services }: Prepared) {
+        services.inherit(&self.route_services());
+        // These go first, so that a reader of the new configuration never gets the old services.
+        self.route_services.send_replace(Arc::new(services));
         self.pipeline.set_live(live);
     }
 
@@ -198,22 +206,25 @@ pub(super) fn live(
     backends: &Backends,
     issuers: &Issuers,
     keys: &Arc<NodeKeys>,
-) -> Result<LiveConfig, NodeError> {
+) -> Result<Prepared, NodeError> {
     config.check()?;
     let Backends { local, bus } = backends;
     check_removals(config, &local.shared)?;
-    Ok(LiveConfig {
-        issuers: Arc::new(issuers.reopen(config)?),
+    let issuers = Arc::new(issuers.reopen(config)?);
+    let (services, routes) = RouteServices::open(config, local, bus.as_ref(), keys)?;
+    let live = LiveConfig {
+        issuers,
         keys: Arc::clone(keys),
         names: Box::new(Names::new(config.names.clone(), local.shared.registrar.clone())),
-        routes: Routes::open(config, local, bus.as_ref(), keys)?,
+        routes,
         journal_mode: config.journal.mode,
         session: config.session.clone(),
         // An embedding program may have set these inconsistently.
         body_max: config.body_max.min(config.limits.body_max).min(config.limits.body_memory_max),
         is_rehearsal: ArchiveState::of(&config.data).is_test(),
         config: config.clone(),
-    })
+    };
+    Ok(Prepared { live, services })
 }
 
 /// [ISS-33] Fails if `config` would lift a user's removal. A removal has only a hash, so any may be a user's.

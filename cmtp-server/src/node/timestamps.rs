@@ -28,7 +28,7 @@ impl Node {
                 None => self.set_warning(WarningSubject::Timestamps, None),
                 Some(settings) => {
                     let started = Instant::now();
-                    let queue = self.pipeline.live().routes.proofs.queue(&settings);
+                    let queue = self.route_services().proofs.queue(&settings);
                     let result = self.stamp(is_due.then_some(&*queue)).await;
                     if !matches!(result, Ok(None)) {
                         let wait = if result.is_ok() {

@@ -88,7 +88,7 @@ fn misrouted(
     let read = Fqmn::parse_target(&read_spelling(target.target()).0).ok()?;
     let is_unreadable = serves(routes, &read);
     let unmeant = word_of(target).filter(|word| !route.takes(word, origin));
-    if !is_unreadable && unmeant.is_none() || routes.state.holds(target) {
+    if !is_unreadable && unmeant.is_none() || (routes.has_value)(target) {
         return None;
     }
     let hint = match unmeant.filter(|_| !is_unreadable) {

@@ -150,7 +150,7 @@ impl JournalProofs {
         let logged = message.inclusion_proof().zip(message.entry());
         let (inclusion, entry) =
             logged.ok_or_else(|| Problem::new(StatusCode::CONFLICT, NOT_LOGGED))?;
-        let proofs = &current.live.routes.proofs;
+        let proofs = &current.proofs;
         match format {
             Format::Inclusion => Ok(inclusion.with_entry(&entry).into_bytes()),
             Format::Stamp => proofs.stamp_file(entry.seal, inclusion.index).await.map_err(problem),

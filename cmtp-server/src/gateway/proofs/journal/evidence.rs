@@ -87,7 +87,7 @@ impl JournalProofs {
             r#"["keys"]"# => iam.keys.get().list().to_bytes(),
             _ => {
                 let caller = format!("{} {}", self.api, owner.quota_name());
-                let proofs = &current.live.routes.proofs;
+                let proofs = &current.proofs;
                 proofs
                     .for_listener(&args, stored, &caller, CHECKPOINT_WAIT)
                     .await
