@@ -197,18 +197,5 @@ impl Summaries {
     }
 }
 
-/// Removes the summaries and filters in the data directory `data` that begin before entry `index`.
-pub(crate) fn remove_before(data: &Path, index: u64) -> io::Result<()> {
-    for file in fs::read_dir(data.join(SUMMARIES)).into_iter().flatten() {
-        let file = file?;
-        let first =
-            file.file_name().to_str().and_then(|it| it.split_once('-')?.0.parse::<u64>().ok());
-        if first.is_some_and(|it| it < index) {
-            fs::remove_file(file.path())?;
-        }
-    }
-    Ok(())
-}
-
 /// Entries that are read at once without a file. That takes a few milliseconds.
 const READ_MAX: u64 = 256;

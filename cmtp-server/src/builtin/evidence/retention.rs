@@ -7,6 +7,7 @@
 mod kept;
 mod prune;
 mod pruner;
+mod read_back;
 mod space;
 mod sweep;
 mod trusted_clock;

@@ -1,21 +1,21 @@
 //! One run of pruning: moves the journal's base past the expired segments, thins out the kept commits, and removes
 //! the log's old files. See `cmtp-spec/spec/17-journal.md`, section Pruning. Everything here blocks on the disk.
 
-use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use cmtp_client::archive::NodeArchive;
 use cmtp_codec::journal::{Base, KeptSegment};
 
 use crate::builtin::evidence::retention::is_worth_compacting;
 use crate::builtin::evidence::retention::kept::Kept;
-use crate::storage::archive::ReadBack;
+use crate::builtin::evidence::retention::read_back::ReadBack;
+use crate::config::SUMMARIES;
 use crate::storage::index::Index;
 use crate::storage::journal::Journal;
 use crate::storage::log::TransparencyLog;
-use crate::storage::summaries;
 
 /// The storage of a single node or a member.
 #[derive(Clone)]
@@ -191,7 +191,7 @@ impl Run {
         }
         let Some(_locked) = journal.lock_records()? else { return Ok(Progress::Waiting) };
         log.prune(old, *listed_size)?;
-        summaries::remove_before(data, old.index)?;
+        remove_summaries(data, old.index)?;
         Ok(Progress::Done)
     }
 }
@@ -204,6 +204,19 @@ pub(super) fn renew_signature(journal: &Journal) -> io::Result<Progress> {
     }
     let Some(_locked) = journal.lock_records()? else { return Ok(Progress::Waiting) };
     journal.prune(0..0, &[], &base).map(|()| Progress::Done)
+}
+
+/// Removes the summaries and filters in the data directory `data` that begin before entry `index`.
+fn remove_summaries(data: &Path, index: u64) -> io::Result<()> {
+    for file in fs::read_dir(data.join(SUMMARIES)).into_iter().flatten() {
+        let file = file?;
+        let first =
+            file.file_name().to_str().and_then(|it| it.split_once('-')?.0.parse::<u64>().ok());
+        if first.is_some_and(|it| it < index) {
+            fs::remove_file(file.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// The size up to which kept commits share a segment. Each run may copy the last one, while erasures wait.

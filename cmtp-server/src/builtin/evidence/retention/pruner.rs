@@ -10,11 +10,11 @@ use tokio::time::sleep;
 
 use crate::builtin::evidence::destroy::blocking;
 use crate::builtin::evidence::retention::prune::{Progress, Run, Storage, renew_signature};
+use crate::builtin::evidence::retention::read_back::DamagedPart;
 use crate::builtin::evidence::retention::trusted_clock::{ClockRules, TrustedClock};
 use crate::builtin::evidence::retention::{HOUR, POLL_INTERVAL};
 use crate::clock::micros;
 use crate::config::{ArchiveSettings, Config};
-use crate::storage::archive::DamagedPart;
 use crate::storage::journal::Journal;
 
 /// The settings that pruning depends on.

@@ -7,12 +7,12 @@ use cmtp_client::archive::{ArchiveError, NodeArchive, Part, Shelf};
 use crate::storage::journal::Follower;
 
 /// A reader of an archive's merged parts, in their order.
-pub(crate) struct ReadBack {
+pub(super) struct ReadBack {
     archive: NodeArchive,
     /// The first entry that it has not confirmed.
     next: u64,
     /// The number of parts that it has downloaded.
-    pub(crate) parts: usize,
+    pub(super) parts: usize,
 }
 
 /// A part that is damaged, or that has other entries than the journal.
@@ -20,20 +20,20 @@ pub(crate) struct ReadBack {
 #[error(
     "{cause}; the node uploads it again, unless some of its entries are already pruned. In that case, put back a good copy, or delete it"
 )]
-pub(crate) struct DamagedPart {
-    pub(crate) part: Part,
+pub(super) struct DamagedPart {
+    pub(super) part: Part,
     cause: ArchiveError,
 }
 
 impl ReadBack {
     /// Starts at entry `first`, which must not be pruned.
-    pub(crate) fn new(archive: &NodeArchive, first: u64) -> Self {
+    pub(super) fn new(archive: &NodeArchive, first: u64) -> Self {
         // The journal keeps every commit that still has keys.
         Self { archive: archive.clone().without_keys(), next: first, parts: 0 }
     }
 
     /// Fails unless the archive serves the entries of `journal` before `end`. The error may be a [`DamagedPart`].
-    pub(crate) fn confirm(&mut self, journal: &Follower, end: u64) -> io::Result<()> {
+    pub(super) fn confirm(&mut self, journal: &Follower, end: u64) -> io::Result<()> {
         while self.next < end {
             let first = self.next;
             let missing = || io::Error::other(format!("the archive lacks entry {first}"));
