@@ -121,3 +121,80 @@ fn log_size(folder: &Path) -> u64 {
 const LOG_SIZE: u64 = 64 << 20;
 /// Small, because nothing is written to a backup's write-ahead log.
 const COPY_LOG: u64 = 64 << 10;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_codec::Digest;
+    use cmtp_codec::journal::{Degree, Erasure};
+    use cmtp_spec::{EntryType, Opcode};
+
+    use super::*;
+    use crate::storage::journal::{Draft, hide};
+
+    struct Opened {
+        journal: Arc<Journal>,
+        index: Arc<Index>,
+        eraser: Eraser,
+        erased: Vec<Pending>,
+    }
+
+    fn open(data: &Path) -> Opened {
+        let key = Arc::new(NodeKeys::from_seed(&[7; 32]).unwrap());
+        let index = Arc::new(Index::default());
+        let config = JournalConfig {
+            folder: data.to_owned(),
+            segment_bytes: 64 << 10,
+            merge_delay: 60,
+            metrics: JournalMetrics::default(),
+            index: Arc::clone(&index),
+            derive_rows,
+        };
+        let found = RecoveredJournal::recover(data, config.segment_bytes, &key).unwrap();
+        let rows = state::Rows::new(Arc::clone(&index), &[7; 32]);
+        let RecoveredState { erased, .. } =
+            RecoveredState::read(&found, &rows, 0, FailOn::MissingKeys).unwrap();
+        let journal = Arc::new(Journal::start(&config, Arc::clone(&key), found).unwrap());
+        let writes = Arc::new(Writes::open(Arc::clone(&index), &[7; 32], 1).unwrap());
+        let state = State::new(rows, journal.follow());
+        let eraser = Eraser::new(key.public(), Arc::clone(&journal), writes, state, None);
+        Opened { journal, index, eraser, erased }
+    }
+
+    #[tokio::test]
+    async fn a_restart_finishes_an_erasure_whose_keys_are_still_in_a_log_file() {
+        // [ERA-1] [ERA-2] [ERA-3]
+        let folder = tempfile::tempdir().unwrap();
+        let Opened { journal, .. } = open(folder.path());
+        let seal = Digest([9; 32]);
+        let note = Draft::note(EntryType::EXCHANGE, &[]).unwrap();
+        let hidden = hide(b"cores", b"content", &seal).unwrap();
+        let keys = hidden.keys.0;
+        let draft = Draft { seal, hidden, opcode: Opcode::S, message_id: [3; 16], ..note };
+        journal.record(draft).await.unwrap();
+        // Simulate a crash after the note is written and before any key is destroyed.
+        let last = journal.piece(0).unwrap().entry;
+        let erasure = Erasure { pieces: vec![0], ..Erasure::default() };
+        let note = Draft::erasure(Degree::Redact, &last, erasure.to_text().as_bytes()).unwrap();
+        assert_eq!(journal.record(note).await.unwrap().index, 1);
+        journal.close();
+        let is_on_disk = |part: &[u8]| {
+            let files = fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path());
+            let has = |bytes: Vec<u8>| bytes.windows(part.len()).any(|window| window == part);
+            files.map(|path| fs::read(path).unwrap()).any(has)
+        };
+        assert!(is_on_disk(&keys[..32]));
+        let Opened { journal, index, eraser, erased } = open(folder.path());
+        assert_eq!(erased, [Pending { noted: 1, pieces: vec![0], degree: Degree::Redact }]);
+        eraser.finish_interrupted(&erased).await;
+        assert!(!is_on_disk(&keys[..32]) && is_on_disk(&keys[32..]));
+        let piece = journal.piece(0).unwrap();
+        assert_eq!(piece.hidden.content(&seal), None);
+        assert_eq!(piece.hidden.cores(&seal).unwrap(), "cores");
+        // Nothing is left to do, so no log file has to be closed.
+        assert!(journal.with_keys(&[0], Degree::Redact).unwrap().is_empty());
+        assert_eq!(Pending::all(&index).unwrap(), []);
+        let found = journal.find_messages(&[Named::Seal(seal)]).unwrap().remove(0).unwrap();
+        assert_eq!(found.noted, [(1, Degree::Redact)]);
+    }
+}
