@@ -9,10 +9,9 @@
 //! They authenticate their users themselves, and pass each request to [`Gateway::call_for`].
 
 mod backend;
+mod cause;
 mod config;
 mod context;
-mod error_log;
-mod error_word;
 mod gateway;
 mod mapping;
 mod memory;
@@ -40,15 +39,10 @@ pub use self::user::{ClientAddress, Share, User};
 // Only `cmtpd` needs the rest.
 #[doc(hidden)]
 pub use self::{
-    backend::lapse::{CutCause, Lapse},
+    backend::lapse::Lapse,
     backend::link_token::LinkToken,
-    backend::local::{
-        IdentifiedUser, JournalIndex, LocalHead, LocalNode, LocalRequest, SealedPart, SecretSides,
-        Sender, UncheckedCaller,
-    },
+    backend::local::{IdentifiedUser, LocalNode, SecretSides},
     backend::routes::Route,
-    error_log::{ErrorLog, without_keys},
-    error_word::ErrorWord,
     mapping::headers::end_to_end,
     mapping::inline::InlineProof,
     mapping::mcp::McpPath,
@@ -56,9 +50,4 @@ pub use self::{
     server::origin::is_same_origin,
     server::page_access::PageAccess,
     server::websocket::{WebSocket, spell_handshake},
-    user::SentId,
 };
-#[doc(hidden)]
-pub use crate::message::input::{InputReceiver, InputSender, input_channel};
-#[doc(hidden)]
-pub use crate::message::trace_parent::TraceParent;

@@ -74,6 +74,8 @@ mod home;
 #[cfg(feature = "https")]
 pub mod https;
 mod identity;
+#[doc(hidden)]
+pub mod in_process;
 #[cfg(feature = "load")]
 pub mod load;
 mod message;

@@ -12,6 +12,5 @@ pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod salvage;
 pub(crate) mod target;
-#[cfg(any(feature = "audit", feature = "door"))]
 pub(crate) mod trace_parent;
 pub(crate) mod verifier;

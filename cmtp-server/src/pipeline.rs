@@ -46,7 +46,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cmtp_base::LocalMark;
-use cmtp_client::door::InputReceiver;
+use cmtp_client::in_process::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Chain, KnownStatements, Layer};

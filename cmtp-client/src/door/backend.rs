@@ -20,7 +20,7 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use uuid::Uuid;
 
 use crate::door::backend::link_token::LinkToken;
-use crate::door::backend::local::{LocalHead, LocalNode, Sender};
+use crate::door::backend::local::LocalNode;
 use crate::door::backend::received::{Proof, Received};
 use crate::door::backend::recording::Recorded;
 use crate::door::backend::relay::Relay;
@@ -32,6 +32,7 @@ use crate::door::recent::Recent;
 use crate::door::user::User;
 use crate::door::warnings::Warnings;
 use crate::identity::Identity;
+use crate::in_process::{LocalHead, Sender};
 use crate::message::request::{PreparedRequest, Request};
 
 /// The node behind a gateway.

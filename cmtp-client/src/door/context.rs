@@ -7,11 +7,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::door::backend::Backend;
-use crate::door::error_log::ErrorLog;
 use crate::door::memory::Memory;
 use crate::door::recent::Recent;
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
+use crate::in_process::ErrorLog;
 
 /// The parts of a gateway that the mappings for an API and for targets both use.
 #[derive(Debug)]

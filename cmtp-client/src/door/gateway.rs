@@ -19,7 +19,6 @@ use crate::door::backend::remote::RemoteNode;
 use crate::door::backend::routes::RoutesError;
 use crate::door::config::{ApiConfig, GatewayConfig};
 use crate::door::context::Context;
-use crate::door::error_log::ErrorLog;
 use crate::door::mapping::api::ApiProxy;
 use crate::door::mapping::grpc;
 use crate::door::mapping::https::HttpsProxy;
@@ -39,6 +38,7 @@ use crate::door::user::{Share, User};
 use crate::door::warnings::Warnings;
 use crate::evidence::EvidenceSource;
 use crate::https::HttpsNode;
+use crate::in_process::ErrorLog;
 use crate::trust::known_logs::LogBroken;
 
 /// An HTTP gateway to one node.

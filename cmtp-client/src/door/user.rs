@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -10,7 +10,6 @@ use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
-use uuid::Uuid;
 
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
@@ -55,10 +54,6 @@ impl Share {
         self.memory.charge(bytes)
     }
 }
-
-/// An extension of an HTTP request that gets its first message id, even if no response follows.
-#[derive(Clone, Debug, Default)]
-pub struct SentId(pub Arc<OnceLock<Uuid>>);
 
 /// An authenticated user of a shared door, for one HTTP request.
 #[derive(Clone)]

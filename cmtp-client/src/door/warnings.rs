@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use cmtp_spec::{Status, Step};
 use cmtp_view::printable;
 
-use crate::door::error_log::without_keys;
+use crate::in_process::without_keys;
 use crate::message::response::Answer;
 
 /// Logs each warning once.

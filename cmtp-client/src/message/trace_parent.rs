@@ -1,7 +1,5 @@
 //! The header `traceparent` of W3C Trace Context.
 
-#![cfg_attr(not(feature = "door"), expect(unreachable_pub, reason = "only `door` exports it"))]
-
 use std::fmt;
 
 /// A span's place in a trace.

@@ -5,7 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use cmtp_client::Identity;
-use cmtp_client::door::{LocalHead, LocalNode, LocalRequest, Problem, Route, http_status};
+use cmtp_client::door::{LocalNode, Problem, Route, http_status};
+use cmtp_client::in_process::{LocalHead, LocalRequest};
 use cmtp_codec::http::{ApiName, RouteDescription};
 use cmtp_codec::{Fqmn, KeyList, PublicKey};
 use cmtp_spec::{FieldIndex, Opcode};

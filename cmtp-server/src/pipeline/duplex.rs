@@ -4,7 +4,7 @@
 mod credit;
 mod flow;
 
-use cmtp_client::door::InputReceiver;
+use cmtp_client::in_process::InputReceiver;
 use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};

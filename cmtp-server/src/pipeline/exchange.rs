@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use cmtp_base::entropy;
-use cmtp_client::door::InputReceiver;
+use cmtp_client::in_process::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Layer};

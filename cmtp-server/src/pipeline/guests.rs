@@ -4,7 +4,7 @@
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 use bytes::Bytes;
-use cmtp_client::door::LocalRequest;
+use cmtp_client::in_process::LocalRequest;
 use cmtp_codec::Layer;
 use cmtp_codec::http::{ApiName, Attribution};
 use cmtp_spec::{Status, binding, limits};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_client::Identity;
-use cmtp_client::door::{LocalHead, LocalRequest, Sender};
+use cmtp_client::in_process::{LocalHead, LocalRequest, Sender};
 use cmtp_codec::http::{ApiName, DoorUser, Secrets};
 use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Auth, Digest, Layer, Salt};

@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_client::door::{LocalRequest, SealedPart};
+use cmtp_client::in_process::{LocalRequest, SealedPart};
 use cmtp_codec::Frame;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, VarInt};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use cmtp_client::door::{ErrorWord, TraceParent};
+use cmtp_client::in_process::{ErrorWord, TraceParent};
 use cmtp_codec::http::ApiName;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_spec::{FieldIndex, Status, binding};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
-use cmtp_client::door::{JournalIndex, SealedPart};
+use cmtp_client::in_process::{JournalIndex, SealedPart};
 use cmtp_codec::http::Secrets;
 use cmtp_codec::input::SignedPiece;
 use cmtp_codec::journal::{Hidden, RecordError};

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_client::door::TraceParent;
+use cmtp_client::in_process::TraceParent;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_policy::{Decision, Policies, Readings};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cmtp_client::door::{ErrorWord, TraceParent};
+use cmtp_client::in_process::{ErrorWord, TraceParent};
 use cmtp_codec::Layer;
 use cmtp_spec::{FieldIndex, Status};
 use hyper::Uri;

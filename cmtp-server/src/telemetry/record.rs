@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use cmtp_client::door::{ErrorWord, JournalIndex, SentId, TraceParent};
+use cmtp_client::in_process::{ErrorWord, JournalIndex, SentId, TraceParent};
 use cmtp_codec::PublicKey;
 use tracing::Level;
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! The span of a request, with the attributes of OpenTelemetry's conventions for HTTP.
 
-use cmtp_client::door::{ErrorWord, TraceParent};
+use cmtp_client::in_process::{ErrorWord, TraceParent};
 use cmtp_codec::http::grpc::Code;
 
 use crate::telemetry::record::{Facts, Subject};

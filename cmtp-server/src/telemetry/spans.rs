@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use cmtp_base::pem::ReadFile;
-use cmtp_client::door::TraceParent;
+use cmtp_client::in_process::TraceParent;
 use opentelemetry::trace::{
     Span as _, SpanBuilder, SpanContext, SpanKind, Status, TraceContextExt, TraceState,
     TracerProvider,

@@ -1,7 +1,7 @@
 //! The interface of `spans.rs` for a build without the feature `otel`. It makes no spans.
 
 use cmtp_base::pem::ReadFile;
-use cmtp_client::door::TraceParent;
+use cmtp_client::in_process::TraceParent;
 
 use crate::telemetry::variables::endpoint;
 

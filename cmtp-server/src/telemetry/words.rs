@@ -1,6 +1,6 @@
 //! The text that a record or a span has in place of a caller's own.
 
-use cmtp_client::door::{ErrorWord, without_keys};
+use cmtp_client::in_process::{ErrorWord, without_keys};
 use cmtp_spec::binding;
 
 use crate::refusal::Refusal;

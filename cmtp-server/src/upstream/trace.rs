@@ -1,6 +1,6 @@
 //! The header `traceparent` of a request to a service.
 
-use cmtp_client::door::TraceParent;
+use cmtp_client::in_process::TraceParent;
 use hyper::header::{HeaderMap, HeaderValue};
 use memchr::memmem;
 

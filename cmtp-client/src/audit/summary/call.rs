@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::search::{Content, Direction, Names, Request, outcome};
 use crate::audit::text::readable_links;
-use crate::message::trace_parent::TraceParent;
+use crate::in_process::TraceParent;
 
 /// A call, or a message that may have been one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use crate::door::backend::routes::InputKind;
 use crate::door::problem::Problem;
 use crate::door::server::body::BodyReader;
 use crate::identity::Identity;
-use crate::message::input::{InputSender, input_channel};
+use crate::in_process::{InputSender, input_channel};
 use crate::message::request::PreparedRequest;
 
 /// A request body that has not ended.

@@ -1,7 +1,6 @@
 //! The end of the credential that a call depends on.
 
 use std::future::pending;
-use std::sync::{Arc, OnceLock};
 
 use axum::http::request;
 use futures::FutureExt;
@@ -52,22 +51,5 @@ impl Lapse {
             let reason = reason.await;
             (reason, problem(reason))
         }
-    }
-}
-
-/// The reason that the listener has ended a call whose client did not ask for that. The proof states
-/// it. It is an extension of the HTTP response.
-#[derive(Clone, Debug, Default)]
-pub struct CutCause(Arc<OnceLock<&'static str>>);
-
-impl CutCause {
-    /// Sets the reason, unless there is one.
-    pub fn set(&self, reason: &'static str) {
-        self.0.get_or_init(|| reason);
-    }
-
-    /// Returns the reason, if there is one.
-    pub fn get(&self) -> Option<&'static str> {
-        self.0.get().copied()
     }
 }

@@ -5,17 +5,14 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::future::poll_fn;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
 use cmtp_base::clock;
-use cmtp_codec::http::{ApiName, DoorUser, Secrets};
-use cmtp_codec::{
-    Chain, Field, Fqmn, KeyList, Layer, Link, Message, PublicKey, RedactedLayer, Seal,
-};
+use cmtp_codec::http::{ApiName, Secrets};
+use cmtp_codec::{Chain, KeyList, Layer, Link, Message, PublicKey, RedactedLayer};
 use cmtp_spec::{JournalMode, Step};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -23,14 +20,12 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::door::backend::frames::FrameWriter;
-use crate::door::backend::lapse::CutCause;
 use crate::door::backend::relay::{Relay, unsent};
 use crate::door::backend::routes::Route;
 use crate::door::problem::Problem;
 use crate::identity::Identity;
-use crate::message::input::InputReceiver;
+use crate::in_process::{CutCause, JournalIndex, LocalHead, LocalRequest, SealedPart, Sender};
 use crate::message::request::{PreparedRequest, Request};
-use crate::message::trace_parent::TraceParent;
 
 /// The node that a [`Gateway`](crate::door::Gateway) runs in. Only `cmtpd` implements it.
 pub trait LocalNode: Debug + Send + Sync {
@@ -66,80 +61,6 @@ pub trait LocalNode: Debug + Send + Sync {
     fn execute(&self, request: LocalRequest) -> BoxFuture<'static, Result<(), Problem>>;
 }
 
-/// A request whose body has not been read.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct LocalHead<'a> {
-    /// The user.
-    pub user: &'a DoorUser,
-    /// The target of the request's path.
-    pub target: &'a Fqmn,
-    /// The method, the path, the query and the headers that are not secret.
-    pub fields: &'a [Field],
-    /// The bytes of the body, if the client has announced them.
-    pub length: Option<u64>,
-}
-
-/// A request that was made in this process.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct LocalRequest {
-    /// Layer 0.
-    pub origin: Arc<Layer>,
-    /// The hash chain over `origin`.
-    pub chain: Chain,
-    /// The secret headers.
-    pub secrets: Option<Arc<Secrets>>,
-    /// Set for a duplex call.
-    pub input: Option<Arc<InputReceiver>>,
-    /// The party that the request is charged to.
-    pub sender: Sender,
-    /// Takes the response, each time up to a seal. It closes once the client has left.
-    pub parts: mpsc::Sender<SealedPart>,
-    /// Cancelled in place of a STOP frame.
-    pub stop: CancellationToken,
-    /// The reason for `stop`, or for closing `parts`.
-    pub cut_cause: CutCause,
-}
-
-/// The layers of a response since the previous seal, and the seal that covers them.
-#[derive(Debug)]
-pub struct SealedPart {
-    /// The layers, without the origin.
-    pub links: Vec<Link>,
-    /// The response's secret headers, if this part has the serve layer.
-    pub secrets: Secrets,
-    /// The seal, with its receipt.
-    pub seal: Box<Seal>,
-    /// Whether `seal` ends the message, as opposed to an interim seal.
-    pub is_final: bool,
-}
-
-/// The user of a request, and their address.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Sender {
-    /// The user.
-    pub user: Arc<DoorUser>,
-    /// The address of the HTTP client.
-    pub address: IpAddr,
-    /// Empty unless the API checks its own credentials.
-    pub unchecked: UncheckedCaller,
-    /// The listener's span, if it makes spans.
-    pub span: Option<TraceParent>,
-    /// Whether the user gets the response's frames.
-    pub(in crate::door) wants_frames: bool,
-}
-
-/// The caller of an API that checks its own credentials, as an extension of the HTTP request.
-#[derive(Clone, Debug, Default)]
-pub struct UncheckedCaller {
-    /// [DOR-33] The fingerprint of the request's credential.
-    pub fingerprint: Option<String>,
-    /// [DOR-37] The user that the API has recently named for the same credentials.
-    pub last_user: Option<String>,
-}
-
 /// The user that the API has named, such as `api/acme`, as an extension of the HTTP response.
 #[derive(Clone, Debug)]
 pub struct IdentifiedUser(pub String);
@@ -152,10 +73,6 @@ pub struct SecretSides {
     /// Whether the body has one.
     pub response: bool,
 }
-
-/// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct JournalIndex(pub u64);
 
 /// A streamed response. Dropping it ends the stream.
 pub(in crate::door) struct LocalStream {
@@ -280,14 +197,6 @@ pub(in crate::door) async fn call(
         bodies: frames.map_or_else(|| layers().filter_map(body_of).collect(), |it| [it].into()),
         is_over: false,
     })))
-}
-
-impl JournalIndex {
-    /// Returns `None` for a response that was not journalled.
-    pub fn of(seal: &Seal) -> Option<Self> {
-        let receipt = seal.receipt.as_ref()?;
-        Some(Self(receipt.statement.first_index? + u64::from(receipt.offset)))
-    }
 }
 
 impl LocalStream {

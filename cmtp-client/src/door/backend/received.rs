@@ -8,13 +8,11 @@ use cmtp_view::has_secret;
 
 use crate::connection::streaming::Streaming;
 use crate::door::backend::https_stream::HttpsStream;
-use crate::door::backend::lapse::CutCause;
-use crate::door::backend::local::{
-    IdentifiedUser, JournalIndex, LocalResponse, LocalStream, SecretSides,
-};
+use crate::door::backend::local::{IdentifiedUser, LocalResponse, LocalStream, SecretSides};
 use crate::door::backend::recording::{Recorded, Recording};
 use crate::door::backend::relay::NodeResponse;
 use crate::door::problem::Problem;
+use crate::in_process::{CutCause, JournalIndex};
 use crate::message::response::{Answer, ResponseView};
 
 /// A response whose head may be forwarded.

@@ -17,8 +17,7 @@ use cmtp_spec::{Status, Step};
 use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::door::backend::lapse::{CutCause, Lapse};
-use crate::door::backend::local::{LocalHead, Sender};
+use crate::door::backend::lapse::Lapse;
 use crate::door::backend::received::{Proof, Received};
 use crate::door::backend::relay::Relay;
 use crate::door::backend::routes::{InputKind, Route};
@@ -35,7 +34,8 @@ use crate::door::problem::{Problem, http_status};
 use crate::door::recent::Exchange;
 use crate::door::scope::Scope;
 use crate::door::server::websocket;
-use crate::door::user::{ClientAddress, SentId, Share, User};
+use crate::door::user::{ClientAddress, Share, User};
+use crate::in_process::{CutCause, LocalHead, Sender, SentId};
 use crate::message::request::Request;
 
 /// Maps HTTP requests to one API, and its responses back.

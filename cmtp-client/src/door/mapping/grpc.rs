@@ -17,11 +17,12 @@ use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tokio::time::Instant;
 
-use crate::door::error_log::{Cause, ErrorLog};
+use crate::door::cause::Cause;
 use crate::door::mapping::headers::DROPPED;
 use crate::door::memory::Memory;
 use crate::door::problem::{Problem, grpc_status};
 use crate::door::server::body::{BodyReader, Unread};
+use crate::in_process::ErrorLog;
 use crate::message::response::ResponseView;
 
 /// [HTP-25] Returns whether a request is a gRPC call.

@@ -8,7 +8,7 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, McpCall, McpEndpoint, McpError, McpHead};
 use cmtp_spec::remedies;
 
-use crate::door::error_log::Cause;
+use crate::door::cause::Cause;
 use crate::door::mapping::headers;
 use crate::door::mapping::inline::InlineProof;
 use crate::door::problem::{Problem, SHOULD_RETRY, http_status};

@@ -5,12 +5,13 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
-use crate::door::error_log::ErrorLog;
+use crate::door::cause::log_response;
 use crate::door::mapping::grpc;
 use crate::door::mapping::headers;
 use crate::door::mapping::inline::Framed;
 use crate::door::mapping::mcp;
 use crate::door::problem::Problem;
+use crate::in_process::ErrorLog;
 
 /// The facts about a request that determine the form of its errors.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl Responder {
             }
             response
         });
-        errors.log_response(&self.method, self.uri.path(), &response);
+        log_response(errors, &self.method, self.uri.path(), &response);
         if self.is_grpc {
             grpc::convert_error(response)
         } else {

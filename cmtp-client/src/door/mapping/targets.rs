@@ -8,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
 
-use crate::door::backend::lapse::CutCause;
 use crate::door::backend::received::Chunks;
 use crate::door::backend::recording::Recording;
 use crate::door::backend::relay::{NodeResponse, Relay};
@@ -23,6 +22,7 @@ use crate::door::mapping::target;
 use crate::door::problem::Problem;
 use crate::door::recent::Exchange;
 use crate::door::server::body::read_body;
+use crate::in_process::CutCause;
 
 /// Forwards a request to the target that its path names.
 pub(in crate::door) async fn call_target(

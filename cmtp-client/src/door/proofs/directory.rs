@@ -13,11 +13,11 @@ use cmtp_base::text::format_duration;
 use cmtp_spec::limits;
 use uuid::Uuid;
 
-use crate::door::error_log::ErrorLog;
 use crate::door::proofs::attachment::Attachment;
 use crate::door::proofs::backlog::Backlog;
 use crate::door::proofs::file::{BLOCK, Owner, ProofFile};
 use crate::door::proofs::holdings::Holdings;
+use crate::in_process::ErrorLog;
 
 /// The limits of a [`ProofStore`](super::ProofStore). By default there are none: the store removes no
 /// proof, and warns when it grows large.

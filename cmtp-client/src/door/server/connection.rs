@@ -21,12 +21,12 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::error_log::ErrorLog;
 use crate::door::gateway::Gateway;
 use crate::door::server::authority::without_socket_path;
 use crate::door::server::half_close::HalfClose;
 use crate::door::server::http2::{self, HEAD_MAX, IDLE_TIMEOUT, PREFACE};
 use crate::door::server::websocket::Tunnel;
+use crate::in_process::ErrorLog;
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
 #[derive(Debug)]

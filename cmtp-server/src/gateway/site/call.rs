@@ -7,9 +7,8 @@ use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use cmtp_client::door::{
-    CutCause, IdentifiedUser, Lapse, Problem, SecretSides, UncheckedCaller, User, WebSocket,
-};
+use cmtp_client::door::{IdentifiedUser, Lapse, Problem, SecretSides, User, WebSocket};
+use cmtp_client::in_process::{CutCause, UncheckedCaller};
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
 

@@ -4,7 +4,8 @@ use axum::extract::Request;
 use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use cmtp_client::door::{ErrorWord, Problem, WebSocket, is_same_origin};
+use cmtp_client::door::{Problem, WebSocket, is_same_origin};
+use cmtp_client::in_process::ErrorWord;
 
 use crate::config::WebOrigin;
 use crate::gateway::users::headers::remove_all;

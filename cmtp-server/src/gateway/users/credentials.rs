@@ -9,7 +9,8 @@ use std::sync::{Arc, LazyLock};
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use cmtp_client::door::{ErrorWord, Problem};
+use cmtp_client::door::Problem;
+use cmtp_client::in_process::ErrorWord;
 use cmtp_codec::Digest;
 use cmtp_codec::http::{Attribution, DoorUser};
 use parking_lot::Mutex;

@@ -6,7 +6,8 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use cmtp_client::door::{CutCause, Problem};
+use cmtp_client::door::Problem;
+use cmtp_client::in_process::CutCause;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hyper::body::{Frame, SizeHint};

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::pending;
 
-use cmtp_client::door::InputSender;
+use cmtp_client::in_process::InputSender;
 use cmtp_codec::input::{InputChain, InputLength};
 use cmtp_codec::{Digest, Frame, FrameReader, Layer};
 use cmtp_spec::{FrameType, limits};

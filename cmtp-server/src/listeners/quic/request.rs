@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use cmtp_client::door::input_channel;
+use cmtp_client::in_process::input_channel;
 use cmtp_codec::input::is_duplex;
 use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::text::format_duration;
-use cmtp_client::door::InputReceiver;
+use cmtp_client::in_process::InputReceiver;
 use cmtp_codec::Frame;
 use cmtp_codec::input::SignedPiece;
 use cmtp_spec::{Status, limits};

@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
-use cmtp_client::door::SealedPart;
+use cmtp_client::in_process::SealedPart;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Hidden, Masked, MaskedDigest};
 use cmtp_codec::{

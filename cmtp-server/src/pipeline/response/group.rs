@@ -4,7 +4,7 @@ use std::mem;
 
 use bytes::Bytes;
 use cmtp_base::entropy;
-use cmtp_client::door::SealedPart;
+use cmtp_client::in_process::SealedPart;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Digest, Layer, PublicKey, Seal};
 use cmtp_spec::{EntryFlags, EntryType, Step};

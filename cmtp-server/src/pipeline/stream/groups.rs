@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_client::door::SealedPart;
+use cmtp_client::in_process::SealedPart;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! [DOR-34] The user that a service names in its response.
 
-use cmtp_client::door::ErrorLog;
+use cmtp_client::in_process::ErrorLog;
 use cmtp_codec::Field;
 use cmtp_codec::http::Attribution;
 use cmtp_spec::binding;

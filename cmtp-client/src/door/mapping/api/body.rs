@@ -10,13 +10,13 @@ use cmtp_spec::binding;
 
 use crate::door::backend::input::Input;
 use crate::door::backend::routes::{InputKind, Route};
-use crate::door::error_log::ErrorLog;
 use crate::door::mapping::grpc::{self, OpenRequest};
 use crate::door::mapping::inline::InlineProof;
 use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
 use crate::door::server::body::{BodyReader, Unread};
 use crate::door::server::websocket::{self, WebSocket};
+use crate::in_process::ErrorLog;
 
 /// The body of a request, as it goes to the node.
 #[derive(Default)]

@@ -12,13 +12,13 @@ use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::binding;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::door::backend::local::UncheckedCaller;
 use crate::door::backend::routes::Route;
 use crate::door::mapping::headers;
 use crate::door::mapping::mcp;
 use crate::door::problem::{Problem, http_status};
 use crate::door::scope::Scope;
 use crate::door::server::websocket::WebSocket;
+use crate::in_process::UncheckedCaller;
 
 /// An HTTP request without its body, in CMTP terms.
 pub(in crate::door) struct ApiRequest {

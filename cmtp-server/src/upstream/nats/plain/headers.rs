@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use cmtp_client::door::ErrorLog;
+use cmtp_client::in_process::ErrorLog;
 use cmtp_codec::http::{Headers, HeadersTooLarge, Secrets, header_name};
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::binding;

@@ -3,28 +3,14 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::http::{Method, StatusCode};
-use axum::response::Response;
-use cmtp_codec::http::grpc::Code;
 use cmtp_codec::http::link_secrets;
 use cmtp_view::printable;
-
-use crate::door::error_word::ErrorWord;
 
 /// A log with a rate limit, so that a client in a retry loop cannot fill the disk.
 #[derive(Debug)]
 pub struct ErrorLog {
     write: fn(&str),
     window: Mutex<Window>,
-}
-
-/// The cause of an error response that no service made, as an extension of the response.
-#[derive(Clone, Debug)]
-pub(super) struct Cause {
-    pub(super) detail: String,
-    /// The status for a gRPC client.
-    pub(super) code: Code,
-    pub(super) word: ErrorWord,
 }
 
 #[derive(Debug)]
@@ -38,19 +24,6 @@ impl ErrorLog {
     /// Creates a log whose lines go to `write`.
     pub fn new(write: fn(&str)) -> Self {
         Self { write, window: Mutex::new(Window { start: Instant::now(), count: 0 }) }
-    }
-
-    /// Logs a response if the door or the node made it. The query is omitted, as it may be secret.
-    pub(super) fn log_response(&self, method: &Method, path: &str, response: &Response) {
-        // These are ordinary results of the key-value store.
-        let is_ordinary = [StatusCode::NOT_FOUND, StatusCode::PRECONDITION_FAILED];
-        if let Some(Cause { detail, .. }) = response.extensions().get()
-            && !is_ordinary.contains(&response.status())
-        {
-            let path = without_keys(path);
-            let path = &path[..path.floor_char_boundary(PATH_MAX)];
-            self.log(|| format!("{} {method} {path}: {detail}", response.status().as_u16()));
-        }
     }
 
     /// Logs a line, unless there are too many.
@@ -125,5 +98,3 @@ const KEY_DIGITS_MIN: usize = 16;
 /// At most `LINES_MAX` lines are logged in each `WINDOW`.
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_MAX: u64 = 50;
-/// Maximum bytes of a path in a line.
-const PATH_MAX: usize = 200;
