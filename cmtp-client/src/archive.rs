@@ -14,10 +14,11 @@ mod seek;
 mod transport;
 mod variables;
 
+use cmtp_base::BucketUrl;
 use cmtp_codec::fleet::{Pin, Roster};
 use cmtp_codec::{PublicKey, Verified};
 
-pub use crate::archive::bucket::{Bucket, BucketUrl, Object, Tag};
+pub use crate::archive::bucket::{Bucket, Object, Tag};
 pub use crate::archive::error::ArchiveError;
 pub use crate::archive::head::{HeadBuilder, PartHead};
 pub use crate::archive::head_check::HeadCheck;
@@ -74,6 +75,17 @@ impl Archive {
         let records = Bucket::open(records)?;
         let keys = keys.map_or_else(|| Ok(records.clone()), Bucket::open)?;
         Ok(Self { records, keys })
+    }
+
+    /// Returns the place that `node` has written its keys to, if that is not `records`.
+    ///
+    /// # Errors
+    /// If the settings in the environment are invalid, or the storage fails.
+    pub fn find_keys(
+        records: &BucketUrl,
+        node: PublicKey,
+    ) -> Result<Option<BucketUrl>, ArchiveError> {
+        Ok(Self::open(records, None)?.node(node).recorded_keys()?.flatten())
     }
 
     /// Applies [`Bucket::patient`] to both buckets.

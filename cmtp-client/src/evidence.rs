@@ -14,9 +14,11 @@ mod source;
 mod statement;
 mod tsa;
 
+pub use cmtp_base::{TsaUrl, TsaUrlError};
+
 pub use self::container::{Container, ContainerError};
 pub use self::export::{Export, ExportError, ExportFormat, Exported, Part};
 pub use self::request::{ProofRequest, ProofRequestError};
 pub use self::signed::{Credentials, SignedStatement};
 pub use self::source::EvidenceSource;
-pub use self::tsa::{Tsa, TsaError, TsaPriority, TsaQueue, TsaUrlError};
+pub use self::tsa::{Tsa, TsaError, TsaPriority, TsaQueue};

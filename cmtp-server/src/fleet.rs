@@ -67,7 +67,11 @@ impl Fleet {
     pub fn open(config: &Config) -> Result<Self, FleetError> {
         let (fleet, archive) =
             config.fleet.as_ref().zip(config.archive.as_ref()).ok_or(FleetError::NoFleet)?;
-        Ok(Self { id: fleet.id, archive: archive.open()?, retention: config.retention.age })
+        Ok(Self {
+            id: fleet.id,
+            archive: Archive::open(&archive.url, archive.keys.as_ref())?,
+            retention: config.retention.age,
+        })
     }
 
     fn check_has_nodes(&self, roster: &Roster) -> Result<(), FleetError> {

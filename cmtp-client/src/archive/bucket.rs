@@ -9,12 +9,12 @@ mod versions;
 
 use std::fmt;
 use std::ops::Range;
-use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cmtp_base::BucketUrl;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{GetResult, ObjectStore, ObjectStoreExt, PutMode};
@@ -26,18 +26,13 @@ pub(super) use crate::archive::bucket::listing::Listed;
 use crate::archive::error::{ArchiveError, Request, is_outage};
 use crate::archive::variables;
 
-/// A location such as `s3://evidence/prod`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BucketUrl {
-    bucket: String,
-    prefix: Path,
-}
-
 /// The objects below a [`BucketUrl`].
 #[derive(Clone)]
 pub struct Bucket {
     client: Arc<Client>,
     url: BucketUrl,
+    /// The prefix of `url`, as the client takes it.
+    prefix: Path,
     /// The bytes of the objects that it has read.
     downloaded: Arc<AtomicU64>,
     /// The time for which a read is repeated during an outage.
@@ -77,36 +72,10 @@ pub struct Tag {
     version: Option<String>,
 }
 
-impl BucketUrl {
-    /// The start of every such URL.
-    pub const SCHEME: &'static str = "s3://";
-}
-
-impl FromStr for BucketUrl {
-    type Err = ArchiveError;
-
-    fn from_str(text: &str) -> Result<Self, ArchiveError> {
-        let parse = || {
-            let rest = text.trim().strip_prefix(Self::SCHEME).filter(|it| is_plain(it))?;
-            let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-            let bucket = bucket.starts_with(char::is_alphanumeric).then(|| bucket.to_owned())?;
-            Some(Self { bucket, prefix: Path::parse(prefix).ok()? })
-        };
-        parse().ok_or(ArchiveError::Url)
-    }
-}
-
-impl fmt::Display for BucketUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let slash = if self.prefix.as_ref().is_empty() { "" } else { "/" };
-        write!(f, "{}{}{slash}{}", Self::SCHEME, self.bucket, self.prefix)
-    }
-}
-
 impl Bucket {
     /// Prepares a client with the endpoint, region and credentials of the `AWS_` variables.
     pub fn open(url: &BucketUrl) -> Result<Self, ArchiveError> {
-        let settings = variables::read(&url.bucket)?;
+        let settings = variables::read(url.bucket())?;
         let client = Client {
             store: variables::build(settings.clone(), &url.to_string())?,
             settings,
@@ -117,6 +86,7 @@ impl Bucket {
         Ok(Self {
             client: Arc::new(client),
             url: url.clone(),
+            prefix: Path::from(url.prefix()),
             downloaded: Arc::default(),
             patience: Duration::ZERO,
         })
@@ -125,7 +95,7 @@ impl Bucket {
     /// Returns the objects below `directory`.
     #[must_use]
     pub fn below(&self, directory: &str) -> Self {
-        Self { url: self.url_of(directory), ..self.clone() }
+        Self { url: self.url_of(directory), prefix: self.path(directory), ..self.clone() }
     }
 
     /// Returns a bucket that adds the bytes that it reads to `downloaded`.
@@ -298,11 +268,11 @@ impl Bucket {
     }
 
     fn path(&self, name: &str) -> Path {
-        self.url.prefix.parts().chain(Path::from(name).parts()).collect()
+        self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
 
     fn url_of(&self, name: &str) -> BucketUrl {
-        BucketUrl { bucket: self.url.bucket.clone(), prefix: self.path(name) }
+        self.url.with_prefix(self.path(name).to_string())
     }
 }
 
@@ -325,11 +295,6 @@ impl Tag {
         let version = version.filter(|it| !["", "null"].contains(&it.as_str()));
         Self { etag, is_versioned: version.is_some(), version }
     }
-}
-
-/// Returns whether `name` has only the characters of an archive's names.
-pub(super) fn is_plain(name: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./=".contains(&byte))
 }
 
 /// A part has at least one commit, which has at most a few bodies.

@@ -2,17 +2,13 @@
 
 use std::error::Error;
 
+use cmtp_base::BucketUrl;
 use object_store::RetryError;
-
-use crate::archive::bucket::BucketUrl;
 
 /// An error from an archive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArchiveError {
-    /// A location is malformed.
-    #[error("expected s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits and - _ . = only")]
-    Url,
     /// The environment names an endpoint, but no credentials.
     #[error(
         "AWS_ENDPOINT_URL is set, but no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use cmtp_base::BucketUrl;
 use cmtp_codec::fleet::{Certificate, ErasedEntries, NodeState, RosterNode};
 use cmtp_codec::journal::{Base, Commit, EncryptionKeys, HEADER, PREFIX, framed};
 use cmtp_codec::log::{Growth, Levels, parse_log_origin};
@@ -10,7 +11,7 @@ use cmtp_journal::base;
 use cmtp_spec::KeyUse;
 
 use crate::archive::Archive;
-use crate::archive::bucket::{Bucket, BucketUrl, Listed};
+use crate::archive::bucket::{Bucket, Listed};
 use crate::archive::error::ArchiveError;
 use crate::archive::head::{CommitPlace, PartHead};
 use crate::archive::part::{Part, Shelf};

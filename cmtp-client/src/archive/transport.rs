@@ -7,15 +7,13 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cmtp_base::ProxyUse;
+use cmtp_base::{BucketUrl, ProxyUse};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use parking_lot::Mutex;
-
-use crate::archive::bucket::is_plain;
 
 #[derive(Debug)]
 pub(super) struct Connector;
@@ -106,14 +104,18 @@ fn without_strays(page: &str) -> (String, PageFacts) {
     let is_truncated = text_of(page, "IsTruncated") == Some("true");
     let mut cold = HashSet::new();
     let page = retain(page, "Contents", |object| {
-        let Some(name) = text_of(object, "Key").filter(|it| is_path(it)) else { return false };
+        let Some(name) = text_of(object, "Key").filter(|it| BucketUrl::is_plain(it)) else {
+            return false;
+        };
         if text_of(object, "StorageClass").is_some_and(|it| COLD_CLASSES.contains(&it)) {
             cold.insert(name.to_owned());
         }
         true
     });
     let page = retain(&page, "CommonPrefixes", |directory| {
-        text_of(directory, "Prefix").and_then(|it| it.strip_suffix('/')).is_some_and(is_path)
+        text_of(directory, "Prefix")
+            .and_then(|it| it.strip_suffix('/'))
+            .is_some_and(BucketUrl::is_plain)
     });
     (page, PageFacts { cold, is_truncated })
 }
@@ -138,10 +140,6 @@ fn retain(mut xml: &str, tag: &str, mut keep: impl FnMut(&str) -> bool) -> Strin
 fn text_of<'a>(xml: &'a str, tag: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{tag}>"))?;
     Some(rest.split_once('<')?.0)
-}
-
-fn is_path(name: &str) -> bool {
-    is_plain(name) && name.split('/').all(|it| !["", ".", ".."].contains(&it))
 }
 
 const ALL_HOSTS: &str = "*, 0.0.0.0/0, ::/0";

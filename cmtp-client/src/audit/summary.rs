@@ -74,7 +74,7 @@ impl SummaryBuilder {
 #[doc(hidden)]
 pub const FILE_ENTRIES: u64 = 2048;
 /// The directory of the summaries, in a node's data directory.
-pub const DIRECTORY: &str = "summaries";
+pub const DIRECTORY: &str = cmtp_journal::files::SUMMARIES;
 
 #[cfg(test)]
 mod tests {

@@ -9,15 +9,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use cmtp_base::{
-    HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, ProxyUse, clock, entropy,
-    retry_after, text, tls, without_password,
+    HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, ProxyUse, TsaUrl, TsaUrlError,
+    clock, entropy, retry_after, text, tls,
 };
 use cmtp_codec::Digest;
 use cmtp_codec::http::is_loopback_host;
 use cmtp_pki::{Roots, Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
 use cmtp_view::printable;
-use http::{Response, StatusCode, Uri};
+use http::{Response, StatusCode};
 
 pub use self::queue::{TsaPriority, TsaQueue};
 
@@ -29,7 +29,7 @@ pub use self::queue::{TsaPriority, TsaQueue};
 /// A user name and a password in the URL are sent with Basic authentication, and are never displayed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Tsa {
-    url: Uri,
+    url: TsaUrl,
     roots: Option<Arc<Roots>>,
 }
 
@@ -99,7 +99,7 @@ impl Tsa {
     }
 
     fn post(&self, request: &TimestampRequest) -> HttpRequest {
-        HttpRequest::post(self.url.to_string(), QUERY_TYPE, request.to_der())
+        HttpRequest::post(self.url.uri().to_string(), QUERY_TYPE, request.to_der())
     }
 
     fn check(
@@ -127,8 +127,8 @@ impl Tsa {
     /// [TSP-3] Returns whether the connection or the system's certificates show where a timestamp is from.
     fn is_known_signer(&self, timestamp: &Timestamp) -> bool {
         static SYSTEM: LazyLock<Roots> = LazyLock::new(|| Roots::from_der(&tls::system_roots()));
-        self.url.scheme_str() == Some("https")
-            || self.url.host().is_some_and(is_loopback_host)
+        self.url.uri().scheme_str() == Some("https")
+            || self.url.uri().host().is_some_and(is_loopback_host)
             || SYSTEM.check(timestamp).is_ok()
     }
 
@@ -164,22 +164,23 @@ impl Limit {
     }
 }
 
+impl From<TsaUrl> for Tsa {
+    fn from(url: TsaUrl) -> Self {
+        Self { url, roots: None }
+    }
+}
+
 impl FromStr for Tsa {
     type Err = TsaUrlError;
 
     fn from_str(typed: &str) -> Result<Self, TsaUrlError> {
-        let is_http = |url: &Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.host().is_some_and(|it| !it.is_empty())
-        };
-        let url = text::value(typed).parse().ok().filter(is_http).ok_or(TsaUrlError)?;
-        Ok(Self { url, roots: None })
+        typed.parse::<TsaUrl>().map(Self::from)
     }
 }
 
 impl fmt::Display for Tsa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&without_password(&self.url.to_string()))
+        fmt::Display::fmt(&self.url, f)
     }
 }
 
@@ -188,11 +189,6 @@ impl fmt::Debug for Tsa {
         fmt::Display::fmt(self, f)
     }
 }
-
-/// A text that is not the URL of an authority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected the URL of an RFC 3161 service, such as https://tsa.example/tsr")]
-pub struct TsaUrlError;
 
 /// The reason that an authority has given no timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,8 +19,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cmtp_base::platform;
-use cmtp_client::archive::{Archive, BucketUrl, NodeArchive};
+use cmtp_base::{BucketUrl, platform};
+use cmtp_client::archive::{Archive, NodeArchive};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::team::{Change, MemberState};
@@ -166,7 +166,10 @@ pub fn restore_from_archive(
     let is_archive_found = configured.is_none();
     let settings = match configured {
         Some(configured) => configured,
-        None => ArchiveSettings::found_at(url, root.public()).map_err(AuditError::from)?,
+        None => {
+            let keys = Archive::find_keys(&url, root.public()).map_err(AuditError::from)?;
+            ArchiveSettings::new(url, keys)
+        }
     };
     let options = RestoreOptions { archive: Some(settings), is_archive_found, ..options.clone() };
     replace(None, data, root, &options)
@@ -225,7 +228,8 @@ impl Restore<'_> {
         let Self { backup, data, staging, root, options } = self;
         // A backup of the first format is older than any archive, and its size is not known here.
         let has_size = backup.is_none_or(|it| NodeKeys::load(it).is_ok());
-        let archive = options.archive.as_ref().filter(|_| has_size).map(ArchiveSettings::open);
+        let archive = options.archive.as_ref().filter(|_| has_size);
+        let archive = archive.map(|it| Archive::open(&it.url, it.keys.as_ref()));
         let archive = archive.transpose().map_err(AuditError::from)?;
         let own = archive.as_ref().map(|it| it.patient(OUTAGE_MAX).node(root.public()));
         let mut earlier = replaced_data(data).map_err(at(data))?;

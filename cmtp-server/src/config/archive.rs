@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cmtp_base::text;
-use cmtp_client::archive::{Archive, ArchiveError, BucketUrl};
+use cmtp_base::{BucketUrl, text};
 use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::{Pin, RosterNode};
 use cmtp_codec::http::ApiName;
@@ -53,19 +52,9 @@ pub(super) struct FleetTable {
 }
 
 impl ArchiveSettings {
-    /// Returns the settings with which `node` has written to `url`. Blocks.
-    pub(crate) fn found_at(url: BucketUrl, node: PublicKey) -> Result<Self, ArchiveError> {
-        let keys = Archive::open(&url, None)?.node(node).recorded_keys()?.flatten();
-        Ok(Self { url, keys, interval: INTERVAL })
-    }
-
-    /// Prepares the clients, without contacting the storage.
-    ///
-    /// # Errors
-    /// If the `AWS_` variables are invalid.
-    #[doc(hidden)]
-    pub fn open(&self) -> Result<Archive, ArchiveError> {
-        Archive::open(&self.url, self.keys.as_ref())
+    /// Returns the settings for these places, with the default interval.
+    pub(crate) const fn new(url: BucketUrl, keys: Option<BucketUrl>) -> Self {
+        Self { url, keys, interval: INTERVAL }
     }
 }
 

@@ -266,7 +266,7 @@ pub enum ConfigError {
     },
     /// The timestamp authority's URL is invalid.
     #[error("timestamp.url: {0}")]
-    TimestampUrl(cmtp_client::evidence::TsaUrlError),
+    TimestampUrl(cmtp_base::TsaUrlError),
     /// The interval between timestamps is out of range.
     #[error("timestamp.interval-ms: expected 1000 to 86400000")]
     TimestampInterval,
@@ -279,7 +279,7 @@ pub enum ConfigError {
         /// The key.
         key: &'static str,
         /// The cause.
-        error: cmtp_client::archive::ArchiveError,
+        error: cmtp_base::BucketUrlError,
     },
     /// The interval between uploads is out of range.
     #[error("archive.interval-ms: expected 50 to 5000")]

@@ -6,7 +6,7 @@ pub use crate::storage::paths::JOURNAL;
 /// The directory of the transparency logs, relative to the data directory.
 pub const LOG: &str = "log";
 /// The directory of the console's summaries. If missing, they are rebuilt from the journal.
-pub(crate) const SUMMARIES: &str = cmtp_client::audit::summary::DIRECTORY;
+pub(crate) const SUMMARIES: &str = cmtp_journal::files::SUMMARIES;
 /// The default policy directory, relative to the data directory.
 pub(crate) const POLICIES: &str = "policies";
 /// The directory of the miner's positions, relative to the data directory.

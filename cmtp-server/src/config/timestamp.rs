@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_client::evidence::Tsa;
+use cmtp_base::TsaUrl;
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
@@ -12,7 +12,7 @@ use super::ConfigError;
 #[non_exhaustive]
 pub struct TimestampSettings {
     /// The authority.
-    pub tsa: Tsa,
+    pub tsa: TsaUrl,
     /// Minimum time between two timestamps of the log.
     pub interval: Duration,
     /// Minimum time between two requests to the authority.

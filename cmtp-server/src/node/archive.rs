@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cmtp_client::archive::{NodeArchive, Part};
+use cmtp_client::archive::{Archive, NodeArchive, Part};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -70,7 +70,8 @@ impl Archiving {
         if ArchiveState::of(&config.data).is_test() {
             return Ok(None);
         }
-        let archive = settings.open().map_err(UploadError::from)?;
+        let archive =
+            Archive::open(&settings.url, settings.keys.as_ref()).map_err(UploadError::from)?;
         let (own, journal) = (archive.node(keys.public()), pipeline.ledger.journal.follow());
         let fleet = config.fleet.as_ref().map(|it| {
             Membership::new(

@@ -4,6 +4,7 @@
 
 #[cfg(feature = "program")]
 pub mod accept;
+mod bucket_url;
 pub mod clock;
 pub mod entropy;
 pub mod files;
@@ -35,8 +36,11 @@ pub mod text;
 pub mod tls;
 #[cfg(feature = "quic")]
 mod transport;
+#[cfg(feature = "http")]
+mod tsa_url;
 mod urls;
 
+pub use crate::bucket_url::{BucketUrl, BucketUrlError};
 #[cfg(feature = "http")]
 pub use crate::http_client::{
     HttpClient, HttpError, HttpLimits, HttpRequest, HttpResponse, client_builder, retry_after,
@@ -51,4 +55,6 @@ pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 #[cfg(feature = "quic")]
 pub use crate::transport::quic_transport;
+#[cfg(feature = "http")]
+pub use crate::tsa_url::{TsaUrl, TsaUrlError};
 pub use crate::urls::without_password;

@@ -150,6 +150,8 @@ pub const ENTRIES: &str = "entries";
 pub const RECORDS: &str = "records";
 /// The extension of a segment's keys.
 pub const KEYS: &str = "keys";
+/// The directory of the summaries, beside the journal's directory.
+pub const SUMMARIES: &str = "summaries";
 /// The start of the names of the segments of kept commits.
 const KEPT: &str = "kept-";
 /// Position of the node's root key in a header.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use cmtp_client::archive::BucketUrl;
+use cmtp_base::BucketUrl;
 use cmtp_server::{
     ArchiveSettings, ArchiveState, NodeKeys, RestoreError, RestoreOptions, Restored, RootKey,
     restore_from_archive, restore_with,

@@ -15,13 +15,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use cmtp_client::archive::Archive;
 use cmtp_client::program::Shutdown;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::Https;
 use cmtp_server::{
-    ArchiveSettings, ArchiveState, Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys,
-    Spans, raise_descriptor_limit,
+    ArchiveState, Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys, Spans,
+    raise_descriptor_limit,
 };
 use cmtp_spec::limits;
 use jiff::Timestamp;
@@ -323,7 +324,9 @@ async fn serve(options: Serve, inherited: Inherited, gateway: &Handle) -> anyhow
     if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
         // A member finds these errors only when it leads.
         anyhow::ensure!(config.fleet.is_none(), NodeError::FleetMember);
-        config.archive.as_ref().map(ArchiveSettings::open).transpose()?;
+        if let Some(archive) = &config.archive {
+            Archive::open(&archive.url, archive.keys.as_ref())?;
+        }
         return member::serve(&options, &config, member, hangup, listen()?, gateway).await;
     }
     let node = Arc::new(options.open(&config).await?);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cmtp_client::evidence::TsaQueue;
+use cmtp_client::evidence::{Tsa, TsaQueue};
 use parking_lot::Mutex;
 
 use crate::config::TimestampSettings;
@@ -14,9 +14,10 @@ pub(crate) struct AuthorityQueue(Mutex<Option<Arc<TsaQueue>>>);
 impl AuthorityQueue {
     /// [TSP-11] Returns the queue for `settings`, which is a new one only for another authority.
     pub(crate) fn under(&self, settings: &TimestampSettings) -> Arc<TsaQueue> {
+        let tsa = Tsa::from(settings.tsa.clone());
         let mut current = self.0.lock();
-        current.take_if(|queue| *queue.tsa() != settings.tsa);
-        let queue = current.get_or_insert_with(|| Arc::new(TsaQueue::new(settings.tsa.clone())));
+        current.take_if(|queue| *queue.tsa() != tsa);
+        let queue = current.get_or_insert_with(|| Arc::new(TsaQueue::new(tsa)));
         queue.set_gap(settings.gap);
         Arc::clone(queue)
     }

@@ -29,7 +29,8 @@ impl Node {
         else {
             return Ok(());
         };
-        let archive = settings.open().map_err(UploadError::from)?;
+        let archive =
+            Archive::open(&settings.url, settings.keys.as_ref()).map_err(UploadError::from)?;
         let list = move || Archive::dids_in(&archive.records).map_err(UploadError::from);
         let nodes = match is_patient {
             true => patiently(|| on_own_thread(list.clone())).await?,

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use cmtp_base::BucketUrl;
 use cmtp_base::files::{Existing, sync_directory, write_whole};
-use cmtp_client::archive::{BucketUrl, STATE_DIRECTORY, TEST_MARK};
+use cmtp_client::archive::{STATE_DIRECTORY, TEST_MARK};
 use cmtp_codec::PublicKey;
 
 use crate::config::ArchiveSettings;

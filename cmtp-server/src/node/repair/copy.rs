@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use cmtp_client::archive::{BucketUrl, NodeArchive};
+use cmtp_base::BucketUrl;
+use cmtp_client::archive::{Archive, NodeArchive};
 use cmtp_client::audit::{AuditError, Journal, Next};
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Base;
 use cmtp_codec::journal::Commit;
 use cmtp_journal::{Item, KeySource, Reader, files};
 
-use crate::config::{ArchiveSettings, JOURNAL};
+use crate::config::JOURNAL;
 use crate::node::repair::RepairError;
 
 /// A backup, another member's data directory, or an archive in S3.
@@ -25,7 +26,8 @@ impl JournalCopy {
         let no_copy = || RepairError::NoCopy(source.to_owned());
         if let Some(url) = source.to_str().filter(|it| it.starts_with(BucketUrl::SCHEME)) {
             let url = url.parse().ok().ok_or_else(no_copy)?;
-            let archive = ArchiveSettings::found_at(url, node).and_then(|it| it.open());
+            let keys = Archive::find_keys(&url, node).map_err(AuditError::from)?;
+            let archive = Archive::open(&url, keys.as_ref());
             let archive = archive.map_err(AuditError::from)?.node(node);
             archive.checkpoint().map_err(AuditError::from)?.ok_or_else(no_copy)?;
             return Ok(Self::Archive(Box::new(archive)));

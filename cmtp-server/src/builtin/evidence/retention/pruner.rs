@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cmtp_client::archive::Part;
+use cmtp_client::archive::{Archive, Part};
 use tokio::time::sleep;
 
 use crate::builtin::evidence::destroy::blocking;
@@ -91,7 +91,8 @@ async fn run(
     rules: PruneRules,
     now: u64,
 ) -> io::Result<Progress> {
-    let archive = rules.archive.filter(|_| rules.ages.is_some()).map(|it| it.open()).transpose();
+    let archive = rules.archive.filter(|_| rules.ages.is_some());
+    let archive = archive.map(|it| Archive::open(&it.url, it.keys.as_ref())).transpose();
     let archive = archive.map_err(io::Error::other)?.map(|it| it.node(journal.signing().public()));
     if rules.ages.is_none() && journal.base().index == 0 {
         return Ok(Progress::Done);

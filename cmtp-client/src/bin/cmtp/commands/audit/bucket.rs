@@ -4,7 +4,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::anyhow;
-use cmtp_client::archive::{Archive, ArchiveError, BucketUrl, Contents, NodeArchive};
+use cmtp_base::{BucketUrl, BucketUrlError};
+use cmtp_client::archive::{Archive, ArchiveError, Contents, NodeArchive};
 use cmtp_client::text;
 use cmtp_codec::PublicKey;
 
@@ -41,7 +42,7 @@ pub(super) fn open(
             None => Ok(None),
         };
     };
-    let not_in_s3 = || Failure::usage(anyhow!("--keys: {}", ArchiveError::Url));
+    let not_in_s3 = || Failure::usage(anyhow!("--keys: {BucketUrlError}"));
     let keys = keys.map(|keys| url_of(keys)?.ok_or_else(not_in_s3)).transpose()?;
     let archive = Archive::open(&url, keys.as_ref()).map_err(Failure::usage)?;
     let mut contents = archive.contents(fleet).map_err(failure)?;
