@@ -80,7 +80,7 @@ pub use crate::access::issuers::{
 };
 pub use crate::access::sessions::SessionFault;
 pub use crate::access::token::{Grant, MintError, TokenError};
-pub use crate::builtin::evidence::export::SignerError;
+pub use crate::builtin::evidence::export::{SignerError, check_export_files};
 pub use crate::config::{
     ArchiveSettings, AuditSettings, Binding, Bus, Config, ConfigError, ConsoleSettings,
     Destination, ExportSettings, FleetSettings, HttpRoute, HttpRouteError, HttpsSettings, IrmaId,

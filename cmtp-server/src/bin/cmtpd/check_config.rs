@@ -10,6 +10,7 @@ use cmtp_client::policy::Policies;
 use cmtp_server::https::Https;
 use cmtp_server::{
     Bus, Config, ConfigError, Destination, IrmaCheck, IssuerCheck, KeySource, NodeError, Services,
+    check_export_files,
 };
 use serde_json::json;
 
@@ -52,7 +53,7 @@ impl CheckConfig {
             .and_then(|()| check_bus(&config))
             .and_then(|()| check_issuers(&config))
             .and_then(|()| check_certificate(&config))
-            .and_then(|()| Ok(config.export.iter().try_for_each(|it| it.check_files())?))
+            .and_then(|()| Ok(config.export.iter().try_for_each(check_export_files)?))
             .with_context(|| self.file.display().to_string())?;
         check_policies(&config);
         if self.output.is_json() {

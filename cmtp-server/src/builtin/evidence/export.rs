@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use self::signer::Signer;
-pub use self::signer::SignerError;
+pub use self::signer::{SignerError, check_export_files};
 use crate::builtin::evidence::log::LogService;
 use crate::clock;
 use crate::config::{Config, ExportSettings, TimestampSettings};
@@ -43,8 +43,11 @@ struct Counts {
 impl Exporter {
     pub(super) fn new(log: &Arc<LogService>, config: &Config) -> Self {
         // Calls must not depend on the signer, so a fault in its files does not stop the node.
-        let trouble =
-            config.export.as_ref().and_then(|it| it.check_files().err()).map(|it| it.to_string());
+        let trouble = config
+            .export
+            .as_ref()
+            .and_then(|it| check_export_files(it).err())
+            .map(|it| it.to_string());
         trouble.iter().for_each(|error| tracing::warn!(error, "cannot sign an export"));
         Self {
             log: Arc::clone(log),

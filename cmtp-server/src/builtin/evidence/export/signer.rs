@@ -82,14 +82,12 @@ impl Signer {
     }
 }
 
-impl ExportSettings {
-    /// Checks the files. Runs no command.
-    ///
-    /// # Errors
-    /// [`SignerError`] names the file and the cause.
-    pub fn check_files(&self) -> Result<(), SignerError> {
-        Signer::load(self).map(drop)
-    }
+/// Checks the files that `settings` names. Runs no command.
+///
+/// # Errors
+/// [`SignerError`] names the file and the cause.
+pub fn check_export_files(settings: &ExportSettings) -> Result<(), SignerError> {
+    Signer::load(settings).map(drop)
 }
 
 /// The reason that a node cannot sign an export.
