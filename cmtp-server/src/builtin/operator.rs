@@ -29,7 +29,6 @@ type StatusSource = Box<dyn Fn() -> Option<NodeStatus> + Send + Sync>;
 
 /// The health and metrics of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeStatus {
     /// The reason why the node cannot serve requests, or `None` if it is healthy.
     pub trouble: Option<String>,
@@ -46,7 +45,6 @@ pub struct NodeStatus {
 
 /// The settings of a running node, against which a command can check its changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ActiveSettings {
     /// A configuration in TOML with the node's routes, session settings, policy directory and first
     /// 1,000 names. All other keys have their defaults.

@@ -205,7 +205,8 @@ mod tests {
         assert_eq!(check(|it| it.members[1].rolled_back = true), Err(LagError::Unconfirmed));
         for kind in [ProblemKind::Conflict, ProblemKind::CopyFailed] {
             let mut status = status(10, 10);
-            status.members[1].problem = Some(MemberProblem { kind, detail: String::new() });
+            let problem = json!({ "kind": kind, "detail": "" });
+            status.members[1].problem = Some(serde_json::from_value(problem).unwrap());
             assert_eq!(compare(&status, 2, &mut None), Err(LagError::Unconfirmed));
         }
     }
