@@ -3,7 +3,7 @@
 //! [`rule`] combines a token's scope with the Cedar [`policies`], and [`recheck`] repeats that while a
 //! request lasts. [`token`] and [`sessions`] authenticate CMTP clients, [`issuers`] verifies the tokens of
 //! identity providers, and [`peers`] has the rights of other nodes. API keys are in `gateway/users`,
-//! and [`key_history`] journals their changes.
+//! and `key_history` journals their changes.
 
 pub(crate) mod issuers;
 pub(crate) mod key_history;

@@ -344,7 +344,8 @@ impl ActivePolicies {
         Ok(())
     }
 
-    async fn poll(&self, ledger: &Ledger) {
+    /// Loads the directory if it has changed, and was the same at the last poll.
+    pub(crate) async fn poll(&self, ledger: &Ledger) {
         let mut watcher = self.watcher.lock().await;
         let now = self.stamps().await;
         let is_steady = now == watcher.last;
@@ -486,82 +487,6 @@ const INTERVAL: Duration = Duration::from_millis(limits::POLICY_INTERVAL_MS);
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
-    use crate::node::Node;
-
-    fn active(node: &Node) -> Arc<Decider> {
-        node.pipeline().iam.policies.get()
-    }
-
-    async fn poll(node: &Node) {
-        node.pipeline().iam.policies.poll(&node.pipeline().ledger).await;
-    }
-
-    fn policies(node: &Node) -> Digest {
-        active(node).policies().digest()
-    }
-
-    fn write(dir: &Path, text: &str) {
-        fs::write(dir.join("policies/default.cedar"), text).unwrap();
-    }
-
-    #[tokio::test]
-    async fn activates_a_valid_set_after_two_identical_polls() {
-        // [POL-11]
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::open(&Config::new(dir.path())).await.unwrap();
-        let first = policies(&node);
-        write(dir.path(), "permit (principal, action, resource);");
-        poll(&node).await;
-        assert_eq!(policies(&node), first, "one poll may have seen a partial file");
-        poll(&node).await;
-        let second = policies(&node);
-        assert_ne!(second, first);
-        write(dir.path(), "permit (principal, action);");
-        for _ in 0..3 {
-            poll(&node).await;
-            assert_eq!(policies(&node), second);
-        }
-        let metrics = node.monitor().metrics_text();
-        assert!(metrics.contains("cmtpd_policy_reloads_total{result=\"invalid\"} 1"), "{metrics}");
-        assert!(metrics.contains("cmtpd_policy_reloads_total{result=\"ok\"} 1"), "{metrics}");
-        fs::rename(dir.path().join("policies"), dir.path().join("away")).unwrap();
-        poll(&node).await;
-        poll(&node).await;
-        assert_eq!(policies(&node), second, "a missing directory is not an empty set");
-        fs::create_dir(dir.path().join("policies")).unwrap();
-        node.reload_policies().await;
-        assert_eq!(policies(&node), Policies::load(&dir.path().join("policies")).unwrap().digest());
-        assert!(active(&node).policies().are_asked());
-        node.close();
-    }
-
-    #[tokio::test]
-    async fn journals_a_set_once_across_restarts() {
-        // [POL-10]
-        let dir = tempfile::tempdir().unwrap();
-        let config = Config::new(dir.path());
-        let journalled = async |config: &Config| {
-            let node = Node::open(config).await.unwrap();
-            node.close();
-            let key = crate::NodeKeys::load_or_create(dir.path()).unwrap();
-            let mut notes = Vec::new();
-            let checked =
-                crate::check_journal(&dir.path().join("journal"), &key.public(), |entry| {
-                    if entry.entry.entry_type == EntryType::POLICY {
-                        notes.push(entry.entry.seal);
-                    }
-                });
-            checked.unwrap();
-            notes
-        };
-        let first = journalled(&config).await;
-        assert_eq!(first, [Policies::load(&config.policy_folder()).unwrap().digest()]);
-        assert_eq!(journalled(&config).await, first);
-        fs::remove_file(dir.path().join("policies/default.cedar")).unwrap();
-        // An emptied directory stays empty.
-        assert_eq!(journalled(&config).await.len(), 2);
-        assert_eq!(fs::read_dir(dir.path().join("policies")).unwrap().count(), 0);
-    }
 
     #[test]
     fn nobody_reads_a_default_directory_without_its_policies() {
@@ -579,47 +504,5 @@ mod tests {
             fs::remove_dir_all(config.policy_folder()).unwrap();
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         }
-    }
-
-    #[tokio::test]
-    async fn invalid_set_or_missing_directory_prevents_startup() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = Config { policy: Some(dir.path().join("x")), ..Config::new(dir.path()) };
-        let error = Node::open(&config).await.err().unwrap().to_string();
-        assert!(error.contains("/x") && error.contains("No such file"), "{error}");
-        let config = Config::new(dir.path());
-        fs::create_dir(dir.path().join("policies")).unwrap();
-        write(dir.path(), "\npermit;");
-        let error = Node::open(&config).await.err().unwrap().to_string();
-        assert!(error.contains("default.cedar, line 2"), "{error}");
-    }
-    #[tokio::test]
-    async fn misspelled_policy_is_accepted_only_if_already_active() {
-        // [POL-15]
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("policies")).unwrap();
-        let misspelled = "@id(\"old\") forbid (principal, action, resource in Fqmn::\"0xSW:a\");";
-        write(dir.path(), misspelled);
-        let config = Config::new(dir.path());
-        let error = Node::open(&config).await.err().unwrap().to_string();
-        assert!(error.contains("default.cedar, line 1, policy old"), "{error}");
-        // An older release accepted this set.
-        let store = ActivePolicies::open(&config, ListenerPolicy::default()).unwrap();
-        let digest = store.get().policies().digest();
-        assert!(store.check(Some(digest)).is_ok() && store.check(None).is_err());
-
-        write(dir.path(), "permit (principal, action, resource);");
-        let node = Node::open(&config).await.unwrap();
-        let first = policies(&node);
-        write(dir.path(), misspelled);
-        node.reload_policies().await;
-        assert_eq!(policies(&node), first);
-        let old = Policies::load(&dir.path().join("policies")).unwrap();
-        node.pipeline().iam.policies.active.send_replace(Arc::new(Decider::new(old)));
-        let more = "@id(\"new\") forbid (principal, action, resource);";
-        write(dir.path(), &format!("{misspelled}\n{more}"));
-        node.reload_policies().await;
-        let active = active(&node);
-        assert_eq!(active.policies().ids().collect::<Vec<_>>(), ["new", "old"]);
     }
 }

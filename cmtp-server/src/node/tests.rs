@@ -1,6 +1,9 @@
 //! Checks that a start from the index recovers the same state as a full replay of the journal.
 
 mod auditor;
+mod issuers;
+#[cfg(feature = "cedar")]
+mod policies;
 
 use std::fs;
 use std::net::TcpListener;

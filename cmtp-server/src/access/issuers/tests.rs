@@ -20,7 +20,6 @@ use super::keys::{KeySet, KeySetError, KeyTrouble};
 use super::{IssuerCheck, IssuerError, Issuers};
 use crate::access::token::Token;
 use crate::config::Config;
-use crate::node::Node;
 use crate::node_keys::NodeKeys;
 
 /// The node's clock in these tests, in seconds since 1970.
@@ -773,7 +772,7 @@ fn reports_an_unusable_key_file_at_startup() {
 }
 
 #[tokio::test]
-async fn reload_adds_new_issuers() {
+async fn reopening_adds_new_issuers() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("corp.jwks.json"), keys().to_string()).unwrap();
     let (before, more) = (
@@ -783,22 +782,13 @@ async fn reload_adds_new_issuers() {
             "[[issuer]]\nname = \"x\"\niss = \"x\"\naudience = \"x\"\nalgorithms = [\"ES256\"]\njwks = \"http://127.0.0.1:1/\"",
         ),
     );
-    let node = Node::open(&before).await.unwrap();
-    let old = node.issuers();
+    let old = Issuers::open(&before).unwrap();
     assert_eq!(old.names().collect::<Vec<_>>(), ["corp"]);
-    assert_eq!(node.reload(&more).await.unwrap(), Vec::<&str>::new());
-    let new = node.issuers();
+    let new = old.reopen(&more).unwrap();
     assert_eq!(new.names().collect::<Vec<_>>(), ["corp", "x"]);
     // The existing issuer retains its keys; the new one has none yet.
     assert!(std::sync::Arc::ptr_eq(&old.oidc[0].source, &new.oidc[0].source));
     let forge = || Forge::new(Secret::es256(1)).header("alg", "ES256").header("kid", "es");
     assert_eq!(verify(&new, &forge().claim("iss", "x").token()), Err(IssuerError::NoKeys));
     assert!(verify(&new, &forge().token()).is_ok());
-    // If an issuer fails to load, nothing changes.
-    let mut bad = before.clone();
-    bad.issuers[0].jwks = "/nonexistent".parse().unwrap();
-    let error = node.reload(&bad).await.unwrap_err().to_string();
-    assert!(error.contains("/nonexistent"), "{error}");
-    assert_eq!(node.issuers().names().count(), 2);
-    node.close();
 }
