@@ -344,7 +344,7 @@ pub enum DrainError {
     /// Some requests did not complete in time.
     #[error(
         "cancelled {} still in flight after 30 seconds",
-        cmtp_view::value::count(requests, "request", "requests")
+        cmtp_codec::display::count(requests, "request", "requests")
     )]
     Unfinished {
         /// The number of cancelled requests.

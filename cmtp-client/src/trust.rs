@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{KeyList, PublicKey, SignatureError, Verified};
 use cmtp_spec::KeyUse;
-use cmtp_view::value::time_in_seconds;
+use jiff::Timestamp;
 
 /// The policy for authenticating a node on a new connection.
 ///
@@ -234,6 +234,14 @@ pub enum Untrusted {
     /// No certificate authority attests the certificate.
     #[error("no certificate authority attests the node")]
     NotVouched,
+}
+
+/// Formats microseconds since 1970 as RFC 3339 in UTC, or as a number if they are out of range.
+fn time_in_seconds(at: u64) -> String {
+    match i64::try_from(at).map(Timestamp::from_microsecond) {
+        Ok(Ok(time)) => format!("{time:.0}"),
+        _ => format!("{at} µs"),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Looks up the peers of a node by name. See `cmtp-spec/spec/34-mesh.md`.
 
 use cmtp_codec::PublicKey;
-use cmtp_view::printable;
+use cmtp_codec::display::printable;
 use serde_json::Value;
 
 use crate::connection::channel::{Channel, ChannelError};

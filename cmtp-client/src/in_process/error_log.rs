@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use cmtp_codec::display::printable;
 use cmtp_codec::http::link_secrets;
-use cmtp_view::printable;
 
 /// A log with a rate limit, so that a client in a retry loop cannot fill the disk.
 #[derive(Debug)]

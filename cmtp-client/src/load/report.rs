@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cmtp_base::clock::micros;
-use cmtp_view::value::count;
+use cmtp_codec::display::count;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 

@@ -1,13 +1,13 @@
 //! Verified responses. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
 use bytes::Bytes;
+use cmtp_codec::display::service_error_text;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{
     Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Retry, Status, Step, remedies};
-pub(crate) use cmtp_view::response_body;
 
 /// A verified response.
 ///
@@ -207,7 +207,7 @@ impl<'a> ResponseView<'a> {
     }
 
     pub(crate) fn body(self) -> Option<Bytes> {
-        response_body(self.message)
+        self.message.response_body()
     }
 
     pub(crate) fn is_cut(self) -> bool {
@@ -339,7 +339,7 @@ impl<'a> StatusDetails<'a> {
     }
 
     pub(crate) fn service_error(self) -> Option<String> {
-        cmtp_view::service_error_text(self.layer?, self.is_from_peer())
+        service_error_text(self.layer?, self.is_from_peer())
     }
 
     pub(crate) fn retry_after(self) -> Option<u64> {

@@ -1,9 +1,9 @@
 //! Targets as a user types them. See `cmtp-spec/spec/06-fqmn.md`.
 
+use cmtp_codec::field_text::{self, BadField};
 use cmtp_codec::http::{ApiUrl, PathError, is_safe_method};
 use cmtp_codec::{DecodeErrorKind, Field, Fqmn, FqmnError, Name};
 use cmtp_spec::{FieldIndex, Opcode, binding};
-use cmtp_view::field_text::{self, BadField};
 
 use crate::message::request::Request;
 

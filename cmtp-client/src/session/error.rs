@@ -1,9 +1,9 @@
 //! Login errors.
 
 use cmtp_base::entropy::NoEntropy;
+use cmtp_codec::display::printable;
 use cmtp_codec::session::MessageError;
 use cmtp_spec::Status;
-use cmtp_view::printable;
 
 use crate::message::error::CallError;
 use crate::quic::error::ConnectError;

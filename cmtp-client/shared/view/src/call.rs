@@ -153,7 +153,7 @@ impl<'a> Call<'a> {
         let deciding = self.links.iter().rposition(|link| link.status() != Status::NONE);
         let links = self.links.iter().enumerate().skip(1);
         links
-            .filter(move |(at, link)| body::is_of_response(link) || Some(*at) == deciding)
+            .filter(move |(at, link)| link.is_of_response() || Some(*at) == deciding)
             .map(|(_, link)| link)
     }
 

@@ -13,7 +13,6 @@ mod conversation;
 mod credential_text;
 mod cut;
 mod expected;
-pub mod field_text;
 mod fit;
 mod http;
 mod input;
@@ -29,7 +28,6 @@ mod render;
 mod report;
 #[cfg(not(target_arch = "wasm32"))]
 mod secret_fields;
-mod service_error;
 mod status;
 mod theft;
 mod timestamps;
@@ -37,6 +35,8 @@ pub mod value;
 mod verdict;
 mod walk;
 
+pub use cmtp_codec::display::service_error_text;
+pub use cmtp_codec::field_text;
 pub use cmtp_pki::{PkiError, Roots};
 
 pub use crate::attestation::{Attestation, PeerEvidence};
@@ -78,7 +78,6 @@ pub use crate::proof::{
 };
 pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
-pub use crate::service_error::service_error_text;
 pub use crate::status::StatusText;
 pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};
 pub use crate::value::{PrintableJson, printable};

@@ -7,7 +7,6 @@ use cmtp_spec::FieldIndex;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::call::CallBody;
 use crate::expected::{Asked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch};
 use crate::input::Input;
 use crate::report::{Exchange, ProofVerdict, Report};
@@ -124,7 +123,7 @@ pub fn verify_proof(file: Vec<u8>, options: &ProofOptions) -> Result<ProofSummar
 
 /// Returns the body of the response. It is `None` if there is none, or if any part is withheld.
 pub fn response_body(message: &Message) -> Option<Bytes> {
-    CallBody::of_response(&message.links).whole()
+    message.response_body()
 }
 
 /// The parsed options that describe the request.

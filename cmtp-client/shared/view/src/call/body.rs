@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cmtp_codec::http::grpc;
-use cmtp_codec::{Body, Layer, Link};
+use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Step};
 
 use crate::body_text::{BodyFormat, BodyPart, BodyText, Envelope, LayerFormat, messages};
@@ -41,15 +41,16 @@ impl<'a> CallBody<'a> {
         let has_body = |link: &&Link| {
             link.flags().0 & (LayerFlags::BODY.0 | LayerFlags::BODY_UNREAD.0) == LayerFlags::BODY.0
         };
-        let parts = links.first().into_iter().chain(input).filter(has_body).filter_map(part);
+        let parts =
+            links.first().into_iter().chain(input).filter(has_body).filter_map(Link::body_part);
         Self { parts: parts.collect(), head: links.first().and_then(Link::layer), is_request: true }
     }
 
     pub(crate) fn of_response(links: &'a [Link]) -> Self {
-        let links = || links.iter().skip(1).filter(|link| is_of_response(link));
+        let links = || links.iter().skip(1).filter(|link| link.is_of_response());
         let head = links().rfind(|link| link.step() != Step::SEGMENT);
         Self {
-            parts: links().filter_map(part).collect(),
+            parts: links().filter_map(Link::body_part).collect(),
             head: head.and_then(Link::layer),
             is_request: false,
         }
@@ -198,22 +199,6 @@ impl BodyRun {
         let gap = gap.map(|gap| format!("the body is not fully decoded, because {gap}"));
         let clauses = Vec::from_iter(gap.as_deref().into_iter().chain(self.remark));
         (!clauses.is_empty()).then(|| clauses.join("; "))
-    }
-}
-
-/// Chapter 7: the body is that of the serve or assemble layer, followed by those of the segments.
-///
-/// [MSH-19] The body of a check layer is an unusable response.
-pub(super) const fn is_of_response(link: &Link) -> bool {
-    matches!(link.step(), Step::SERVE | Step::ASSEMBLE | Step::SEGMENT)
-}
-
-/// Returns `None` for a layer without a body, and `Some(None)` for one that is withheld.
-fn part(link: &Link) -> Option<Option<&Bytes>> {
-    match link.layer().map(|layer| &layer.body) {
-        Some(Body::Absent) => None,
-        Some(Body::Present { data, .. }) => Some(Some(data)),
-        Some(Body::Withheld(_)) | None => Some(None),
     }
 }
 

@@ -5,7 +5,6 @@ use cmtp_codec::{Body, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 
 use crate::call::Call;
-use crate::call::body::is_of_response;
 use crate::cut::Cut;
 use crate::input::Input;
 
@@ -91,7 +90,7 @@ impl Call<'_> {
             Some(layer) if link.step() == Step::INPUT => layer.withholds_field(),
             layer => layer.is_none_or(|it| !it.is_complete()),
         };
-        let mut others = self.links.iter().skip(1).filter(|link| !is_of_response(link));
+        let mut others = self.links.iter().skip(1).filter(|link| !link.is_of_response());
         applying([
             (origin.is_none(), "the request is withheld"),
             (self.request.is_some_and(|it| it.may_hide_query), "a query may be withheld"),
@@ -111,7 +110,7 @@ impl Call<'_> {
             (response.is_withheld() && response.is_empty(), "the body of the response is withheld"),
             (response.is_withheld() && !response.is_empty(), "parts of the response are withheld"),
             (
-                self.links.iter().filter(|link| is_of_response(link)).any(hides_field),
+                self.links.iter().filter(|link| link.is_of_response()).any(hides_field),
                 // [HTP-48] [HTP-51]
                 match self.request.is_some_and(|it| it.is_dispatched) {
                     true => "a field of the response is withheld, such as a header, or the node's note on a provider or on replaced headers",

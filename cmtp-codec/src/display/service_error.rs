@@ -1,11 +1,10 @@
 //! The text of a service's own error.
 
-use cmtp_codec::Layer;
-use cmtp_codec::http::is_service_error;
 use cmtp_spec::{FieldIndex, Step, binding};
 
-use crate::status::StatusText;
-use crate::value::printable;
+use crate::display::{printable, reason_phrase};
+use crate::http::is_service_error;
+use crate::layer::Layer;
 
 /// Describes a service's own error with its code and text, safe for a terminal.
 ///
@@ -30,7 +29,10 @@ pub fn service_error_text(layer: &Layer, is_from_peer: bool) -> Option<String> {
         parts.extend(stated.filter(|it| !it.starts_with(&number)).map(Into::into));
     }
     let service = if is_from_peer { "the peer's service" } else { "the service" };
-    let mut text = format!("{} (from {service})", StatusText::http(layer.status));
+    let mut text = match reason_phrase(layer.status) {
+        Some(phrase) => format!("{number} {phrase} (from {service})"),
+        None => format!("{number} (from {service})"),
+    };
     for part in parts.iter().filter(|it| **it != number) {
         text += &format!(": {}", printable(part));
     }

@@ -1,8 +1,10 @@
 //! Request fields as a user types them.
 
-use cmtp_codec::{Field, Name, PublicKey};
 use cmtp_spec::{FieldIndex, FieldKind, JournalMode, binding};
 use data_encoding::HEXLOWER_PERMISSIVE;
+
+use crate::field::{Field, Name};
+use crate::key::PublicKey;
 
 /// Builds a field from text. CMTP's own fields use their display form: a number, a DID or hex
 /// digits.
@@ -60,7 +62,8 @@ pub fn method_and_query(method: Option<&str>, query: Option<&str>) -> Result<Vec
 pub struct BadField(String);
 
 impl BadField {
-    pub(crate) fn new(cause: impl ToString) -> Self {
+    /// Creates an error with the text of `cause`.
+    pub fn new(cause: impl ToString) -> Self {
         Self(cause.to_string())
     }
 }
