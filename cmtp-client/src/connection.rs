@@ -247,6 +247,7 @@ impl KnownNodes {
     ///
     /// # Errors
     /// [`KnownNodesError::Io`].
+    #[cfg_attr(not(feature = "keyring"), expect(dead_code, reason = "only `Caller` uses it"))]
     pub(crate) fn remember(
         &mut self,
         host: &str,

@@ -35,8 +35,8 @@
 //! - [`Answer`] is a verified response. [`Streaming`] reads a response as it arrives.
 //! - [`State`], [`Events`] and [`Group`] are typed clients for a node's key-value store, event
 //!   channels and consumer groups.
-//! - [`Unverified`] verifies a saved response offline. [`tree`] and [`json`] display the result,
-//!   including the signer of each part.
+//! - [`Unverified`] verifies a saved response offline. With the feature `view`, `tree` and `json`
+//!   display the result, including the signer of each part.
 //!
 //! Network calls require a Tokio runtime.
 //!
@@ -46,15 +46,20 @@
 //! enable everything. To use only the library, set `default-features = false` and choose from this
 //! list:
 //!
+//! - `view`: `evaluate`, which gives the verdict on a saved response, and `tree`, `page` and `json`,
+//!   which display it. `keyring`, `https`, `evidence`, `audit` and `door` enable it.
 //! - `keyring`: personas (the identities of one user) stored on disk, with an optional passphrase.
 //!   Adds `Keyring` and `Client::from_home`.
+//! - `https`: the `https` module, which calls a node's HTTPS listener and verifies each proof.
+//! - `evidence`: the `evidence` module, for timestamps, inclusion proofs and exports.
 //! - `bus`: the `service` and `bus` modules, for services that receive a node's requests over NATS.
 //! - `audit`: the `audit` module, which verifies a node's journal and log.
 //! - `door`: the `door` module, the local HTTP proxy of `cmtp door`.
 //! - `names`: `NameAction`, the requests that register and look up names.
 //! - `contracts`: the `contracts` module, the requests that deploy and call contracts.
 //! - `load`: the `load` module, a load generator.
-//! - `cedar`: Cedar policies in [`policy`]. Without it, only a token's scope decides access.
+//! - `policy`: the `policy` module, which decides access as a node does. `audit` and `cedar` enable it.
+//! - `cedar`: Cedar policies in `policy`. Without it, only a token's scope decides access.
 //! - `manual`: help texts, manual pages and shell completions for command-line programs.
 //! - `program`: stop signals, progress bars and tables for command-line programs.
 //! - `cli`: the `cmtp` binary. Enables all of the above except `cedar`.
@@ -99,13 +104,16 @@ pub use cmtp_base::{
 #[cfg(feature = "bus")]
 #[doc(inline)]
 pub use cmtp_bus as bus;
+pub use cmtp_codec::display::{PrintableJson, printable};
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
+#[cfg(feature = "policy")]
 #[doc(inline)]
 pub use cmtp_policy as policy;
 pub use cmtp_spec::Status;
+#[cfg(feature = "view")]
 pub use cmtp_view::{
-    Expectations, Paint, PrintableJson, ProofVerdict, Report, SavedFile, Style, evaluate, fit,
-    page, printable, tree, untrusted_tree, walk,
+    Expectations, Paint, ProofVerdict, Report, SavedFile, Style, evaluate, fit, page, tree,
+    untrusted_tree, walk,
 };
 
 #[cfg(feature = "keyring")]
@@ -139,6 +147,7 @@ pub use crate::identity::token::{Token, TokenError};
 pub use crate::identity::{Identity, IdentityError};
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
+#[cfg(feature = "view")]
 pub use crate::message::json::json;
 pub use crate::message::pending::{Pending, PendingError, RestoreError};
 pub use crate::message::progress::{WriteObserver, WriteProgress};

@@ -4,7 +4,10 @@ pub(crate) mod attempts;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod input;
+#[cfg(feature = "view")]
 pub(crate) mod json;
+#[cfg_attr(not(feature = "view"), path = "message/masking_disabled.rs")]
+mod masking;
 pub(crate) mod pending;
 pub(crate) mod progress;
 pub(crate) mod recorder;

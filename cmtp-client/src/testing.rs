@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod streamed;
+#[cfg(feature = "view")]
 mod view;
 
 use std::net::{Ipv4Addr, SocketAddr};

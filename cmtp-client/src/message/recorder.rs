@@ -1,12 +1,10 @@
 //! Incremental encoding of an exchange in stored form. See `cmtp-spec/spec/12-stored.md`.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::http::DoorUser;
-use cmtp_codec::journal::Masked;
 use cmtp_codec::{Digest, Frame, Layer, Link, Seal, StoredHeader};
 use cmtp_spec::limits;
-use cmtp_view::Masker;
 
+use crate::message::masking::Masking;
 use crate::message::request::PreparedRequest;
 
 /// Produces the same bytes as [`cmtp_codec::Message::to_stored`], without holding the whole
@@ -18,36 +16,24 @@ pub(crate) struct Recorder {
     sealed: usize,
     /// The layer hashes, or `None` once there are too many to store.
     heads: Option<Vec<Digest>>,
-    /// Set if the parts with a password or a token are withheld.
-    masker: Option<Masker>,
+    masking: Masking,
 }
 
 impl Recorder {
     pub(crate) fn new(origin: &Layer) -> Self {
         let mut bytes = BytesMut::with_capacity(CAPACITY);
         StoredHeader::for_origin(origin).encode(&mut bytes);
-        Self { bytes, sealed: 0, heads: Some(Vec::new()), masker: None }
+        Self { bytes, sealed: 0, heads: Some(Vec::new()), masking: Masking::default() }
     }
 
-    /// [DOR-48] A shared door must not store the secrets of its users. A caller's own copy is whole.
+    /// Like [`Recorder::new`], but withholds the secrets of a shared door's user.
     pub(crate) fn for_request(request: &PreparedRequest) -> Self {
-        let is_for_user = !matches!(DoorUser::field_in(request.origin()), Ok(None));
-        let masker = is_for_user.then(|| Masker::new(request.secrets.as_deref()));
-        Self { masker, ..Self::new(request.origin()) }
+        Self { masking: Masking::for_request(request), ..Self::new(request.origin()) }
     }
 
     /// Appends a layer. Call [`Recorder::head`] next.
     pub(crate) fn link(&mut self, link: &Link) {
-        if let Some((masker, layer)) = self.masker.as_mut().zip(link.layer())
-            && let parts = masker.parts(layer, true)
-            && !parts.is_empty()
-        {
-            let mut layer = layer.clone();
-            Masked { layer: 0, parts, boxed: Bytes::new() }.withhold(&mut layer);
-            Link::Layer(layer).encode(&mut self.bytes);
-        } else {
-            link.encode(&mut self.bytes);
-        }
+        self.masking.masked(link).as_ref().unwrap_or(link).encode(&mut self.bytes);
     }
 
     /// Records the hash of the latest layer.

@@ -128,6 +128,7 @@ impl Sessions {
     ///
     /// An automatic login then joins a session that the persona already has on another machine,
     /// so that jobs in fresh containers do not each leave one behind.
+    #[cfg_attr(not(feature = "keyring"), expect(dead_code, reason = "only `Caller` uses it"))]
     pub(crate) fn of_service_account(home: Option<&Home>, persona: Arc<Identity>) -> Self {
         let home = home.filter(|home| home.lock().is_ok());
         let store = home.map(|home| SessionStore { home: home.clone(), persona });

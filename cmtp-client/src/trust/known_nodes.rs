@@ -72,7 +72,7 @@ impl KnownNodes {
         self.nodes.values().map(|node| node.root)
     }
 
-    /// Returns the addresses of each node, for [`Expectations::known_nodes`](crate::Expectations::known_nodes).
+    /// Returns the addresses of each node, for `Expectations::known_nodes`.
     ///
     /// [RCP-22] Unless there is no node, this includes the nodes and fleets in [`KnownDomains`], for
     /// which another node must not pass either.
