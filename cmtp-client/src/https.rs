@@ -17,7 +17,6 @@ mod url;
 pub use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 pub use reqwest::{Method, StatusCode};
 
-#[cfg(feature = "door")]
 pub(crate) use self::call::rename_header;
 pub use self::call::{HttpsRequest, HttpsResponse, UnprovedResponse};
 pub use self::error::HttpsError;

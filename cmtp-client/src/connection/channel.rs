@@ -138,7 +138,6 @@ impl Channel {
     }
 
     /// Returns the identity that signs requests.
-    #[cfg(feature = "door")]
     pub(crate) fn identity(&self) -> Arc<crate::identity::Identity> {
         self.inner.client.shared_identity()
     }

@@ -239,7 +239,6 @@ impl Client {
         &self.identity
     }
 
-    #[cfg(feature = "door")]
     pub(crate) fn shared_identity(&self) -> Arc<Identity> {
         Arc::clone(&self.identity)
     }

@@ -254,9 +254,7 @@ impl From<PeerLookupError> for Problem {
             PeerLookupError::NotListed { .. } => {
                 Self::new(StatusCode::FORBIDDEN, error.to_string())
             }
-            PeerLookupError::Known(_) => {
-                Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            }
+            _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         }
     }
 }

@@ -82,7 +82,6 @@ impl Request {
     }
 
     /// Creates a request with these fields.
-    #[cfg(feature = "door")]
     pub(crate) fn with_fields(target: Fqmn, fields: Vec<Field>) -> Self {
         Self { fields, ..Self::new(target) }
     }
@@ -157,14 +156,12 @@ impl Request {
     }
 
     /// Sets the origin's public salt, which must be new and unpredictable (`[HSH-6]`).
-    #[cfg(feature = "door")]
     pub(crate) const fn public_salt(mut self, salt: Salt) -> Self {
         self.public_salt = Some(salt);
         self
     }
 
     /// Takes the message ID's random bits from the token of an inline proof (`[INL-2]`).
-    #[cfg(feature = "door")]
     pub(crate) const fn inline_token(mut self, token: [u8; 16]) -> Self {
         self.inline_token = Some(token);
         self

@@ -312,7 +312,6 @@ pub(crate) fn targets_request() -> Result<Request, CallError> {
 }
 
 /// [SES-22] [DOR-51] Builds an HTTP gateway's request for the routes or the removed users.
-#[cfg(feature = "door")]
 pub(crate) fn targets_request_with(words: &[&str]) -> Result<Request, CallError> {
     let target = target(binding::SESSION_TARGETS)?.with_words(words.iter().copied());
     Ok(Request::new(
