@@ -1,7 +1,7 @@
 //! Evidence that is added to a saved exchange: timestamps, inclusion proofs and signed exports. See
 //! `cmtp-spec/spec/36-timestamps.md`.
 //!
-//! This module gives no verdict, which [`evaluate`](crate::evaluate) does. Start from [`Tsa`],
+//! This module gives no verdict, which [`evaluate`](cmtp_view::evaluate) does. Start from [`Tsa`],
 //! [`ProofRequest`] and [`Export`].
 
 mod asic;

@@ -77,8 +77,11 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::connection::client::{Client, ClientConfig};
+    use crate::identity::Identity;
+    use crate::message::request::Request;
     use crate::testing::{FakeNode, NODE, Streamed};
-    use crate::{Client, ClientConfig, Identity, Request, Trust};
+    use crate::trust::Trust;
 
     #[tokio::test]
     async fn the_start_of_a_long_line_is_searched_only_once() {

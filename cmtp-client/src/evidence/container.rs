@@ -16,7 +16,7 @@ use crate::evidence::statement::PROOF;
 
 /// A container whose signature covers exactly its files, and whose statement and bodies are those of its proof.
 ///
-/// Anyone can make one. Pass `proof` to [`evaluate`](crate::evaluate), and `signature` to
+/// Anyone can make one. Pass `proof` to [`evaluate`](cmtp_view::evaluate), and `signature` to
 /// [`Roots::check_signer`](cmtp_pki::Roots::check_signer).
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -7,7 +7,7 @@ use crate::audit::history::SettingChange;
 use crate::audit::report::AuditReport;
 
 impl AuditReport {
-    /// [AUD-12] Returns the lines for [`Identity::sign_report`](crate::Identity::sign_report).
+    /// [AUD-12] Returns the lines for [`Identity::sign_report`](crate::identity::Identity::sign_report).
     pub fn lines(&self) -> String {
         let summary = &self.summary;
         let mut lines = vec![format!("node {}", self.node)];
