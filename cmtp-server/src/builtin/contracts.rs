@@ -77,7 +77,7 @@ impl Invocation {
 }
 
 impl Assembly {
-    /// Creates the service. See [`crate::Config`] for `compiler`.
+    /// Creates the service. See [`crate::config::Config`] for `compiler`.
     pub(crate) fn new(
         node: PublicKey,
         state: State,
