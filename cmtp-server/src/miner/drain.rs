@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cmtp_base::program::{Shutdown, StopSignal};
-use cmtp_view::value::count;
+use cmtp_codec::display::count;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;

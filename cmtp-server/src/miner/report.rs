@@ -4,8 +4,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use cmtp_base::program::Progress;
-use cmtp_view::printable;
-use cmtp_view::value::count;
+use cmtp_codec::display::{count, printable};
 
 use crate::miner::outcome::Outcome;
 use crate::miner::source::QueuePosition;
