@@ -4,22 +4,8 @@
 //! The caller needs no identity and no UDP. No request is ever sent twice, and no proof is stored here. Start
 //! from [`HttpsNode`].
 
-mod call;
-mod compare;
-#[doc(hidden)]
-pub mod document;
-mod error;
-mod key_lists;
-mod node;
-mod response;
-mod url;
-
-pub use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-pub use reqwest::{Method, StatusCode};
-
-pub(crate) use self::call::rename_header;
-pub use self::call::{HttpsRequest, HttpsResponse, UnprovedResponse};
-pub use self::error::HttpsError;
-pub use self::node::{HttpsNode, HttpsOptions};
-pub use self::response::{ProvedPart, ProvedResponse};
-pub use self::url::{HttpsUrl, HttpsUrlError};
+pub use cmtp_client_core::https::{
+    HeaderMap, HeaderName, HeaderValue, HttpsError, HttpsNode, HttpsOptions, HttpsRequest,
+    HttpsResponse, HttpsUrl, HttpsUrlError, Method, ProvedPart, ProvedResponse, StatusCode,
+    UnprovedResponse,
+};

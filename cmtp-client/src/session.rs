@@ -10,19 +10,7 @@
 //! [`Connection`]: crate::Connection
 //! [`Connection::begin_login`]: crate::Connection::begin_login
 
-mod authenticator;
-mod error;
-mod log_gate;
-mod login;
-mod sessions;
-mod sharing;
-
-pub use cmtp_codec::session::{GrantName, ScopeTexts};
-
-pub(crate) use crate::session::authenticator::Authenticator;
-pub use crate::session::error::LoginError;
-pub(crate) use crate::session::login::{
-    Handshake, hangup_request, join_request, list_request, targets_request, targets_request_with,
+pub use cmtp_client_core::session::{
+    Again, GrantName, Login, LoginError, LoginOptions, Offer, Offered, ScopeTexts, Session,
+    Sessions, SessionsError,
 };
-pub use crate::session::login::{Login, LoginOptions, Offer, Offered};
-pub use crate::session::sessions::{Again, Session, Sessions, SessionsError};

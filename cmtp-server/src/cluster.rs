@@ -7,49 +7,8 @@
 //! A [`Joiner`], [`init`] or [`join`] prepares a data directory, [`Member`] runs it, and [`Admin`]
 //! sends an operator's commands to the running cluster.
 
-mod access;
-mod address_change;
-mod admin;
-mod admission;
-mod archive_check;
-pub(crate) mod backup;
-mod baseline;
-mod certificate;
-mod control;
-mod cosign;
-mod error;
-mod health;
-mod identity;
-mod invitation;
-mod join_secret;
-mod joining;
-mod leadership;
-mod member;
-mod member_config;
-mod peer_logs;
-mod progress;
-mod pruning;
-mod recover;
-pub(crate) mod restore;
-mod setup;
-mod stamps;
-mod upstreams;
-
-pub use crate::cluster::access::AccessSettings;
-pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
-pub use crate::cluster::error::ClusterError;
-pub(crate) use crate::cluster::identity::has_started;
-pub use crate::cluster::identity::{MemberAddress, is_member};
-pub use crate::cluster::join_secret::JoinSecret;
-pub use crate::cluster::joining::{Joiner, is_joining};
-pub use crate::cluster::member::Member;
-pub use crate::cluster::member_config::MemberConfig;
-pub(crate) use crate::cluster::progress::{
-    replaced_data_of_others, unconfirmed_members, wait_for_catch_up,
-};
-pub use crate::cluster::recover::{Recovered, Survivor};
-pub use crate::cluster::setup::{Enrolled, init, join};
-pub use crate::listeners::quic::client_port::ClientPort;
-pub use crate::storage::cluster::{
-    ClusterStatus, MemberProblem, MemberRole, MemberStatus, ProblemKind,
+pub use cmtp_server_ops::cluster::{
+    AccessSettings, Admin, CheckedMember, ClientPort, ClusterError, ClusterStatus, Enrolled,
+    JoinSecret, Joiner, Member, MemberAddress, MemberConfig, MemberProblem, MemberRole,
+    MemberStatus, Plan, ProblemKind, Recovered, Survivor, init, is_joining, is_member, join,
 };

@@ -4,8 +4,8 @@ use std::io::Cursor;
 
 use bytes::BytesMut;
 use cmtp_client::audit::search::{Filter, Scan};
-use cmtp_client::audit::summary::SummaryBuilder;
-use cmtp_client::audit::summary::bloom::{BloomBuilder, BloomFile, BloomKey, BloomQuery};
+use cmtp_client_audit::summary::SummaryBuilder;
+use cmtp_client_audit::summary::bloom::{BloomBuilder, BloomFile, BloomKey, BloomQuery};
 use cmtp_codec::journal::{EncryptionKeys, Hidden, Record};
 use cmtp_codec::{Digest, Entry, Link};
 use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};

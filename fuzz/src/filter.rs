@@ -1,8 +1,8 @@
 //! The filters of the console and of `cmtp audit search`.
 
 use cmtp_client::audit::search::{BadQuery, Filter, Parameters, TargetPattern, micros};
-use cmtp_client::audit::summary::CallRow;
 use cmtp_client::text;
+use cmtp_client_audit::summary::CallRow;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser, TRUNCATED, link_secrets};
 use cmtp_spec::limits;
 use cmtp_view::value;

@@ -3,7 +3,7 @@
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use cmtp_client::audit::search::{Filter, TargetPattern};
-use cmtp_client::audit::summary::{CallRow, Progress, Rows, SummaryKey};
+use cmtp_client_audit::summary::{CallRow, Progress, Rows, SummaryKey};
 use cmtp_codec::http::ApiName;
 
 /// Reads the input as a file, and as the rows in a file. Anyone can encrypt rows once their keys are erased.

@@ -84,7 +84,7 @@ where
             Err(error) if matches!(at_limit, AtLimit::EvictIdlest { .. }) => {
                 if !is_failing {
                     // Only the node evicts, and its operators filter by this target.
-                    tracing::warn!(target: "cmtp_server::listeners", %error, "cannot accept HTTP connections; retrying");
+                    tracing::warn!(target: "cmtp_server_node::listeners", %error, "cannot accept HTTP connections; retrying");
                 }
                 is_failing = true;
                 evict_idlest(&mut open, None).await;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use cmtp_base::{HttpClient, HttpError, HttpLimits, HttpRequest, ProxyUse, tls};
-use cmtp_client::https::document;
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Home, KnownDomains};
+use cmtp_client_core::https::document;
 use cmtp_codec::{PublicKey, fleet};
 use parking_lot::Mutex;
 use rustls::CertificateError;

@@ -9,9 +9,9 @@ use cmtp_bus::BusServer;
 use cmtp_client::policy::Policies;
 use cmtp_server::https::Https;
 use cmtp_server::{
-    Bus, Config, ConfigError, Destination, IrmaCheck, IssuerCheck, KeySource, NodeError, Services,
-    check_export_files,
+    Bus, Config, ConfigError, Destination, KeySource, NodeError, Services, check_export_files,
 };
+use cmtp_server_core::access::issuers::{IrmaCheck, IssuerCheck};
 use serde_json::json;
 
 use crate::output::{Output, print_json};

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use cmtp_client::door::PageAccess;
-use cmtp_server::{ConsoleSettings, JOURNAL, is_in_use};
+use cmtp_client_door::PageAccess;
+use cmtp_server::ConsoleSettings;
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_store::journal::is_in_use;
 
 use crate::data::Data;
 use crate::terminal::{note, print_line};

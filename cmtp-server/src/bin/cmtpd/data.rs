@@ -50,7 +50,7 @@ impl Data {
     /// Returns the journal's directory and the node's keys, and fails if either is missing.
     pub(crate) fn journal(&self) -> anyhow::Result<(PathBuf, NodeKeys)> {
         let directory = self.directory()?;
-        let journal = directory.join(cmtp_server::JOURNAL);
+        let journal = directory.join(cmtp_server_core::config::JOURNAL);
         ensure!(
             journal.is_dir() && NodeKeys::is_in(&directory),
             "there is no journal in {}; pass the node's data directory with --data or --config",

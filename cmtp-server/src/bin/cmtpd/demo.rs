@@ -23,7 +23,9 @@ use cmtp_codec::{
     Chain, Entry, Field, Fqmn, Invalid, Link, Message, Pattern, PublicKey, Receipt, Scope,
     SigningKey, Unverified, Verdict,
 };
-use cmtp_server::{Bus, Config, Grant, JOURNAL, Listener, Node, NodeKeys, check_journal};
+use cmtp_server::{Bus, Config, Grant, Listener, Node, NodeKeys};
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_store::journal::check_journal;
 use cmtp_spec::Status;
 use tokio::task::JoinHandle;
 

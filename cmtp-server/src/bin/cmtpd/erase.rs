@@ -9,12 +9,14 @@ use cmtp_client::audit::search::Filter;
 use cmtp_client::program::Progress;
 use cmtp_client::{Answer, Request, text};
 use cmtp_codec::http::ApiName;
+use cmtp_codec::journal::Degree;
 use cmtp_codec::mesh::PeerList;
-use cmtp_server::erasure::{
+use cmtp_server_builtin::evidence::erase::Erased;
+use cmtp_server_core::config::read_peers;
+use cmtp_server_ops::erasure::{
     CheckedSelection, ConnectionError, Erasure, NodeConnection, Notice, Options, Preview, Program,
     Subject,
 };
-use cmtp_server::{Degree, Erased, read_peers};
 use cmtp_view::Extent;
 use futures::future::LocalBoxFuture;
 

@@ -12,7 +12,8 @@ use cmtp_base::clock;
 use cmtp_client::outside_nonce;
 use cmtp_client::policy::Subject;
 use cmtp_codec::PublicKey;
-use cmtp_server::{Binding, Config, IssuerCheck, IssuerRefusal, IssuerSettings, ListedJwk};
+use cmtp_server::{Binding, Config, IssuerRefusal, IssuerSettings};
+use cmtp_server_core::access::issuers::{IssuerCheck, ListedJwk};
 use cmtp_spec::limits;
 use serde_json::{Value, json};
 

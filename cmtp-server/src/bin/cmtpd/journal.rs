@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use cmtp_server::{IndexCheck, REPAIR_ADVICE, check_index, check_journal, repair_journal};
+use cmtp_server_node::repair::repair_journal;
+use cmtp_server_store::index::{IndexCheck, check_index};
+use cmtp_server_store::journal::{REPAIR_ADVICE, check_journal};
 use serde_json::{Value, json};
 
 use crate::amounts::count;

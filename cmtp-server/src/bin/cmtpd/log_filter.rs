@@ -47,7 +47,7 @@ mod tests {
             assert!(names_access_log(filter), "{filter}");
         }
         for filter in
-            ["info", "trace", "cmtp_server::access=debug", "access=warn", "access,access=off"]
+            ["info", "trace", "cmtp_server_core::access=debug", "access=warn", "access,access=off"]
         {
             assert!(!names_access_log(filter), "{filter}");
         }

@@ -309,7 +309,7 @@ fn web_document(data: &data::Data, did: &str, output: Output) -> anyhow::Result<
             "warning: this document names only one node of the fleet; publish the fleet's ID instead",
         );
     }
-    let document = cmtp_client::https::document::of_node(did, &keys.public());
+    let document = cmtp_client_core::https::document::of_node(did, &keys.public());
     output.print(&document, format_args!("{document:#}"))
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use cmtp_codec::Scope;
-use cmtp_server::miner::{Counts, Ending, Options, Queue, Summary};
-use cmtp_server::{MINED, MINED_LOST};
+use cmtp_server_core::config::{MINED, MINED_LOST};
+use cmtp_server_miner::{Counts, Ending, Options, Queue, Summary};
 use serde_json::json;
 
 use crate::data::Data;

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use cmtp_base::clock;
 use cmtp_client::{Answer, Channel, Client, ClientConfig, Connection, Identity, Request, Trust};
 use cmtp_codec::{Fqmn, Pattern, Scope};
-use cmtp_server::{Grant, JOURNAL, NodeKeys, is_in_use};
+use cmtp_server::{Grant, NodeKeys};
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_store::journal::is_in_use;
 use cmtp_spec::{binding, limits};
 
 use crate::address_file;

@@ -11,7 +11,9 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use cmtp_client::text;
 use cmtp_codec::mesh::{PeerError, PeerList, PeerSettings};
-use cmtp_server::{LinkStatus, PEERS, accept_peer_log, read_peers, remove_peer};
+use cmtp_server_core::config::{PEERS, read_peers, remove_peer};
+use cmtp_server_core::upstream::peer::LinkStatus;
+use cmtp_server_core::upstream::peer::logs::accept_peer_log;
 use serde_json::json;
 
 use crate::data::Data;

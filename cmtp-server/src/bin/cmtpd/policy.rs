@@ -14,7 +14,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::team::ListedMember;
-use cmtp_server::{ApiKeyFile, Config};
+use cmtp_server::Config;
+use cmtp_server_core::config::ApiKeyFile;
 use serde_json::json;
 
 use crate::output::{Output, print_json};

@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_base::BucketUrl;
-use cmtp_server::{
-    ArchiveSettings, ArchiveState, NodeKeys, RestoreError, RestoreOptions, Restored, RootKey,
-    restore_from_archive, restore_with,
+use cmtp_server::{ArchiveSettings, NodeKeys, RootKey};
+use cmtp_server_node::archive::ArchiveState;
+use cmtp_server_ops::cluster::restore::{
+    RestoreError, RestoreOptions, Restored, restore_from_archive, restore_with,
 };
 use serde_json::json;
 

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use cmtp_client::archive::Archive;
+use cmtp_base::program::raise_descriptor_limit;
 use cmtp_client::program::Shutdown;
+use cmtp_client_audit::archive::Archive;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::Https;
-use cmtp_server::{
-    ArchiveState, Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys, Spans,
-    raise_descriptor_limit,
-};
+use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys};
+use cmtp_server_core::telemetry::Spans;
+use cmtp_server_node::archive::ArchiveState;
 use cmtp_spec::limits;
 use jiff::Timestamp;
 use tokio::net::TcpListener;

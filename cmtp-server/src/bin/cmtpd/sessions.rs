@@ -7,7 +7,8 @@ use clap::Args;
 use cmtp_base::clock;
 use cmtp_client::printable;
 use cmtp_codec::Fqmn;
-use cmtp_server::{NodeKeys, NodeSession, SessionPage};
+use cmtp_server::NodeKeys;
+use cmtp_server_builtin::operator::{NodeSession, SessionPage};
 use cmtp_spec::binding;
 
 use crate::amounts::span;

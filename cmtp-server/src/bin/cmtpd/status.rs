@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use cmtp_codec::Fqmn;
-use cmtp_server::NodeStatus;
+use cmtp_server_builtin::operator::NodeStatus;
 use cmtp_spec::binding;
 
 use crate::data::Data;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use cmtp_client::text::TextError;
-use cmtp_server::shared_door::Certificate;
+use cmtp_server_gateway::listener::certificate::Certificate;
 use listenfd::ListenFd;
 use tokio::net::TcpListener;
 
@@ -34,7 +34,7 @@ impl Inherited {
 }
 
 pub(crate) fn listen(address: SocketAddr, setting: &str) -> anyhow::Result<TcpListener> {
-    cmtp_server::shared_door::bind(address)
+    cmtp_server_gateway::listener::bind(address)
         .map_err(|error| anyhow!("{error}; choose another address with {setting}"))
 }
 

@@ -7,7 +7,8 @@ use cmtp_base::clock;
 use cmtp_client::printable;
 use cmtp_codec::team::{ListedMember, MemberState, Page, check_name};
 use cmtp_codec::{Fqmn, PublicKey};
-use cmtp_server::{JOURNAL, is_in_use};
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_store::journal::is_in_use;
 use cmtp_spec::binding;
 
 use crate::operator::{self, Operator, QUERY_TIMEOUT};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
-use cmtp_server::test_hooks;
+use cmtp_server_store::test_hooks;
 use jiff::Timestamp;
 use rustix::io::Errno;
 use serde_json::json;

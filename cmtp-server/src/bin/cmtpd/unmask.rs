@@ -10,7 +10,7 @@ use cmtp_client::{Existing, text, write_whole};
 use cmtp_codec::journal::{MessageReader, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Frame, KeyList, Link, Unverified};
-use cmtp_server::fleet::FleetKey;
+use cmtp_server_ops::fleet::FleetKey;
 use cmtp_spec::EntryType;
 use cmtp_view::Masker;
 use serde_json::json;
@@ -97,9 +97,10 @@ impl Unmask {
 
     fn open(&self) -> anyhow::Result<Journal> {
         let journal = match self.archive.as_ref().zip(self.keys.clone()) {
-            Some((archive, keys)) => {
-                Journal::open(&archive.join(cmtp_server::JOURNAL), RecordKeys::In(keys))?
-            }
+            Some((archive, keys)) => Journal::open(
+                &archive.join(cmtp_server_core::config::JOURNAL),
+                RecordKeys::In(keys),
+            )?,
             None => Journal::open(&self.data.journal()?.0, RecordKeys::Beside)?,
         };
         Ok(journal.past_damage())

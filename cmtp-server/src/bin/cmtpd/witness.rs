@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_base::program::raise_descriptor_limit;
 use cmtp_client::program::Shutdown;
 use cmtp_codec::log::Policy;
-use cmtp_server::{WitnessHttp, WitnessKey, raise_descriptor_limit};
+use cmtp_server_ops::witness::{WitnessHttp, WitnessKey};
 use serde_json::json;
 
 use crate::output::Output;
@@ -83,7 +84,7 @@ impl Witness {
             .with_ansi(terminal::has_colours())
             .init();
         raise_descriptor_limit();
-        let witness = cmtp_server::Witness::open(&self.data, signer, &policy)?;
+        let witness = cmtp_server_ops::witness::Witness::open(&self.data, signer, &policy)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let served = runtime.block_on(serve(Arc::new(witness), self.listen));
         log.flush();
@@ -91,7 +92,10 @@ impl Witness {
     }
 }
 
-async fn serve(witness: Arc<cmtp_server::Witness>, listen: SocketAddr) -> anyhow::Result<()> {
+async fn serve(
+    witness: Arc<cmtp_server_ops::witness::Witness>,
+    listen: SocketAddr,
+) -> anyhow::Result<()> {
     // Handle signals before announcing the address, so that none is missed.
     let mut shutdown = Shutdown::listen()?;
     let key = witness.public().clone();

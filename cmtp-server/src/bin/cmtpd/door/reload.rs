@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use cmtp_client::{Existing, write_whole};
 use cmtp_server::Config;
-use cmtp_server::shared_door::SharedDoor;
+use cmtp_server_gateway::standalone::SharedDoor;
 use tokio::signal::unix::Signal;
 use tokio::time::timeout;
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use cmtp_base::program::raise_descriptor_limit;
 use cmtp_client::door::{
     ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, RoutesError, Scope,
 };
@@ -16,10 +17,11 @@ use cmtp_client::session::Login;
 use cmtp_client::{CallUrlError, Caller, Channel, Client, Home, NodeUrl, text};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::ScopeTexts;
-use cmtp_server::shared_door::{Certificate, SharedDoor, SharedDoorConfig, UserLimits};
-use cmtp_server::{
-    Config, HttpsSettings, Issuers, ProxyNetwork, Spans, WebOrigin, cluster, raise_descriptor_limit,
-};
+use cmtp_server::{Config, HttpsSettings, Issuers, ProxyNetwork, WebOrigin, cluster};
+use cmtp_server_core::telemetry::Spans;
+use cmtp_server_gateway::listener::certificate::Certificate;
+use cmtp_server_gateway::standalone::{SharedDoor, SharedDoorConfig};
+use cmtp_server_gateway::users::limits::UserLimits;
 use tokio::time::sleep;
 
 use crate::data::Data;

@@ -11,7 +11,8 @@ use clap::Args;
 use cmtp_client::{Existing, Identity, entropy, text, write_whole};
 use cmtp_codec::Digest;
 use cmtp_codec::http::ApiName;
-use cmtp_server::{ApiKeyFile, Config};
+use cmtp_server::Config;
+use cmtp_server_core::config::ApiKeyFile;
 use data_encoding::HEXLOWER;
 
 use crate::owner;

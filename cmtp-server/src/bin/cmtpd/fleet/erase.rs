@@ -9,7 +9,7 @@ use cmtp_client::audit::search::{Filter, TargetPattern, UserCredentials};
 use cmtp_client::text;
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::ApiName;
-use cmtp_server::fleet::{ErasurePlan, FleetKey, PlannedMessage};
+use cmtp_server_ops::fleet::{ErasurePlan, FleetKey, PlannedMessage};
 use cmtp_view::Extent;
 use serde_json::json;
 

@@ -3,7 +3,8 @@
 use anyhow::{Context, anyhow};
 use cmtp_base::clock;
 use cmtp_client::printable;
-use cmtp_server::{Config, ExpectedLogin, IrmaCheck, IrmaSettings, NodeKeys};
+use cmtp_server::{Config, IrmaSettings, NodeKeys};
+use cmtp_server_core::access::issuers::{ExpectedLogin, IrmaCheck};
 use serde_json::json;
 
 use super::{Check, print_subject, read_token, rejection_json};

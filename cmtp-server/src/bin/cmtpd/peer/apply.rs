@@ -10,7 +10,10 @@ use anyhow::{Context, bail, ensure};
 use cmtp_client::printable;
 use cmtp_codec::Digest;
 use cmtp_codec::http::Attribution;
-use cmtp_server::{Config, JOURNAL, NodeStatus, cluster, is_in_use, read_peers};
+use cmtp_server::{Config, cluster};
+use cmtp_server_builtin::operator::NodeStatus;
+use cmtp_server_core::config::{JOURNAL, read_peers};
+use cmtp_server_store::journal::is_in_use;
 
 use crate::data::Data;
 use crate::peer::policies::callers_file_name;

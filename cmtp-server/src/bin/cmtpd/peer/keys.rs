@@ -9,7 +9,10 @@ use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{KeyList, Verified};
 use cmtp_policy::Policies;
-use cmtp_server::{JOURNAL, LinkStatus, PeerStatus, cluster, is_in_use, read_peers, write_peer};
+use cmtp_server::cluster;
+use cmtp_server_core::config::{JOURNAL, read_peers, write_peer};
+use cmtp_server_core::upstream::peer::{LinkStatus, PeerStatus};
+use cmtp_server_store::journal::is_in_use;
 use data_encoding::BASE64;
 use serde_json::json;
 

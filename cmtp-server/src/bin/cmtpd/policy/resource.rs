@@ -4,7 +4,9 @@ use anyhow::ensure;
 use cmtp_client::{PeerRef, text};
 use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::{Element, Fqmn};
-use cmtp_server::{Config, read_peers, registered_form};
+use cmtp_server::Config;
+use cmtp_server_builtin::names::registered_form;
+use cmtp_server_core::config::read_peers;
 use cmtp_spec::{Opcode, binding, limits};
 
 use crate::peer::apply::LocalNode;

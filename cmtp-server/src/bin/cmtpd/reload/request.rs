@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use cmtp_base::files::TEMP_PREFIX;
-use cmtp_server::{JOURNAL, is_in_use};
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_store::journal::is_in_use;
 use rustix::fs::{Mode, OFlags};
 use tempfile::{Builder, TempPath};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};

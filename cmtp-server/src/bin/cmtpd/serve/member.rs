@@ -47,7 +47,7 @@ pub(super) async fn serve(
             (open.await?, signals)
         }
     };
-    cmtp_server::ArchiveState::of(&config.data).set(config.archive.as_ref())?;
+    cmtp_server_node::archive::ArchiveState::of(&config.data).set(config.archive.as_ref())?;
     if options.skip_archive_check {
         member.skip_archive_check();
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_server::{Config, Node, test_hooks};
+use cmtp_server::{Config, Node};
+use cmtp_server_store::test_hooks;
 use tokio::time::timeout;
 
 use crate::reload::{Report, Request};

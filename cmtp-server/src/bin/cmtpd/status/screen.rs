@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_server::PeerStatus;
+use cmtp_server_core::upstream::peer::PeerStatus;
 
 use crate::amounts::{bytes, count, latency, span, time};
 use crate::peer::list::link;

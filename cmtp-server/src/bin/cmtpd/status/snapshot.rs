@@ -5,7 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cmtp_server::{JOURNAL, NodeKeys, NodeStatus, PeerStatus};
+use cmtp_server::NodeKeys;
+use cmtp_server_builtin::operator::NodeStatus;
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_core::upstream::peer::PeerStatus;
 use cmtp_spec::SECOND;
 use serde::Serialize;
 

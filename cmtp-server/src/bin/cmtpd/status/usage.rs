@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use cmtp_client::audit::summary::DIRECTORY;
+use cmtp_client_audit::summary::DIRECTORY;
 use cmtp_codec::journal::{Base, KeptSegment};
 use cmtp_journal::files;
-use cmtp_server::JOURNAL;
+use cmtp_server_core::config::JOURNAL;
 use serde::Serialize;
 
 use crate::status::samples::Samples;

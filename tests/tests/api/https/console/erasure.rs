@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use cmtp_client::audit::summary::{Rows, SummaryKey};
+use cmtp_client_audit::summary::{Rows, SummaryKey};
 use cmtp_codec::Entry;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::witness::until;

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cmtp_client::audit::summary::SummaryBuilder;
-use cmtp_client::audit::summary::bloom::{BloomBuilder, BloomFile, BloomHeader, BloomKey};
 use cmtp_client::audit::{Next, open_journal};
+use cmtp_client_audit::summary::SummaryBuilder;
+use cmtp_client_audit::summary::bloom::{BloomBuilder, BloomFile, BloomHeader, BloomKey};
 use cmtp_codec::journal::Record;
 use cmtp_spec::Opcode;
 use cmtp_tests::http::gzip;

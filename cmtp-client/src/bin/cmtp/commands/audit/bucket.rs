@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use anyhow::anyhow;
 use cmtp_base::{BucketUrl, BucketUrlError};
-use cmtp_client::archive::{Archive, ArchiveError, Contents, NodeArchive};
 use cmtp_client::text;
+use cmtp_client_audit::archive::{Archive, ArchiveError, Contents, NodeArchive};
 use cmtp_codec::PublicKey;
 
 use crate::exit::{Failure, Outcome};

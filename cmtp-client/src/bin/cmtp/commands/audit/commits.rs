@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use clap::Args;
-use cmtp_client::archive::{Contents, NodeArchive, Seeker};
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
+use cmtp_client_audit::archive::{Contents, NodeArchive, Seeker};
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{Commit, Expired, Expiry, Record};

@@ -14,9 +14,9 @@ use cmtp_client::audit::Journal;
 use cmtp_client::audit::search::{
     CommitSource, Filter, Listed, Listing, MissingEntries, Request, search,
 };
-use cmtp_client::audit::summary::DIRECTORY;
-use cmtp_client::audit::summary::bloom::BloomQuery;
 use cmtp_client::program::Progress;
+use cmtp_client_audit::summary::DIRECTORY;
+use cmtp_client_audit::summary::bloom::BloomQuery;
 use cmtp_codec::http::Attribution;
 use cmtp_codec::journal::Commit;
 

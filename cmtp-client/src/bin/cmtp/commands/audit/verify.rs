@@ -12,17 +12,18 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_base::clock;
-use cmtp_client::archive::{HeadCheck, NodeArchive, STATE_DIRECTORY, TEST_MARK};
 use cmtp_client::audit::search::micros;
-use cmtp_client::audit::summary::SummaryCheck;
-use cmtp_client::audit::summary::bloom::wrong_filters;
 use cmtp_client::audit::{
     Audit, AuditError, AuditOptions, AuditReport, AuditVerdict, Decisions, has_private_keys, keep,
-    keep_archived, keep_end, keep_loss, read_key_list,
+    keep_loss, read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
 use cmtp_client::{Existing, Home, Identity, KnownKeys, without_password, write_whole};
+use cmtp_client_audit::archive::{HeadCheck, NodeArchive, STATE_DIRECTORY, TEST_MARK};
+use cmtp_client_audit::summary::SummaryCheck;
+use cmtp_client_audit::summary::bloom::wrong_filters;
+use cmtp_client_audit::{keep_archived, keep_end};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::VerifierKey;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use cmtp_client::audit::kept_roster;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
+use cmtp_client_audit::kept_roster;
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::{ProcessVerdict, PublicKey, Replay, Verified};
 use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, Unproved, evaluate};

@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use anyhow::anyhow;
 use bytes::{Bytes, BytesMut};
-use cmtp_client::archive::{ArchiveError, Seeker, Start};
 use cmtp_client::audit::search::{Content, Names, Request};
 use cmtp_client::program::Progress;
 use cmtp_client::text::{self, PROOF_LINK};
+use cmtp_client_audit::archive::{ArchiveError, Seeker, Start};
 use cmtp_codec::journal::{Commit, Masked, MessageReader, Record, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Frame, KeyList, Link};

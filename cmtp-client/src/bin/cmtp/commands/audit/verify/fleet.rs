@@ -6,11 +6,10 @@ use anyhow::anyhow;
 use clap::ColorChoice;
 use cmtp_base::clock::{self, Micros};
 use cmtp_client::Paint;
-use cmtp_client::archive::{Contents, StoredRoster};
-use cmtp_client::audit::{
-    AuditOptions, AuditReport, AuditVerdict, keep_roster, kept_roster, roster_file,
-};
+use cmtp_client::audit::{AuditOptions, AuditReport, AuditVerdict};
 use cmtp_client::text::format_duration;
+use cmtp_client_audit::archive::{Contents, StoredRoster};
+use cmtp_client_audit::{keep_roster, kept_roster, roster_file};
 use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
 use cmtp_codec::{PublicKey, Replay};
 use cmtp_view::value::count;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::{fs, io};
 
-use cmtp_client::door::PageAccess;
 use cmtp_client::{Existing, write_whole};
+use cmtp_client_door::PageAccess;
 
 use crate::child;
 

@@ -1,0 +1,19 @@
+//! Requests, responses and their verification, without network I/O.
+
+pub(crate) mod attempts;
+pub(crate) mod ending;
+pub(crate) mod error;
+pub(crate) mod input;
+#[cfg(feature = "view")]
+pub(crate) mod json;
+#[cfg_attr(not(feature = "view"), path = "message/masking_disabled.rs")]
+mod masking;
+pub(crate) mod pending;
+pub(crate) mod progress;
+pub(crate) mod recorder;
+pub(crate) mod request;
+pub mod response;
+pub(crate) mod salvage;
+pub(crate) mod target;
+pub(crate) mod trace_parent;
+pub(crate) mod verifier;

@@ -1,0 +1,55 @@
+//! The end of the credential that a call depends on.
+
+use std::future::pending;
+
+use axum::http::request;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+
+use crate::problem::Problem;
+
+/// [DOR-12] An extension of a user's request, which ends the call once their credential is no longer valid.
+#[derive(Clone)]
+pub struct Lapse {
+    reason: Shared<BoxFuture<'static, &'static str>>,
+    problem: fn(&'static str) -> Problem,
+}
+
+impl Lapse {
+    /// `reason` ends with the credential, and `problem` converts its result to the client's error.
+    pub fn new(
+        reason: impl Future<Output = &'static str> + Send + 'static,
+        problem: fn(&'static str) -> Problem,
+    ) -> Self {
+        Self { reason: reason.boxed().shared(), problem }
+    }
+
+    /// Returns a future that ends with the credential, and gives the reason.
+    pub fn reason(&self) -> Shared<BoxFuture<'static, &'static str>> {
+        self.reason.clone()
+    }
+
+    /// Fails if the credential has ended.
+    ///
+    /// # Errors
+    /// The error for the client.
+    pub fn check(&self) -> Result<(), Problem> {
+        match self.reason.clone().now_or_never() {
+            Some(reason) => Err((self.problem)(reason)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a future that ends with the credential of a request, and gives the reason and the error.
+    /// It never ends for a request without a user.
+    pub(crate) fn of(
+        head: &request::Parts,
+    ) -> impl Future<Output = (&'static str, Problem)> + use<> {
+        let lapse = head.extensions.get::<Self>().cloned();
+        async {
+            let Some(Self { reason, problem }) = lapse else { return pending().await };
+            let reason = reason.await;
+            (reason, problem(reason))
+        }
+    }
+}

@@ -1,0 +1,423 @@
+//! Forwarding of HTTP requests to a node, under the door's persona.
+
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::{Arc, Weak};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use cmtp_client_core::evidence::EvidenceSource;
+use cmtp_client_core::https::HttpsNode;
+use cmtp_client_core::in_process::ErrorLog;
+use cmtp_client_core::{Channel, LogBroken};
+use cmtp_codec::PublicKey;
+use cmtp_codec::http::ApiName;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::backend::Backend;
+use crate::backend::local::LocalNode;
+use crate::backend::remote::RemoteNode;
+use crate::backend::routes::RoutesError;
+use crate::config::{ApiConfig, GatewayConfig};
+use crate::context::Context;
+use crate::mapping::api::ApiProxy;
+use crate::mapping::grpc;
+use crate::mapping::https::HttpsProxy;
+use crate::mapping::reflection;
+use crate::mapping::responder::Responder;
+use crate::mapping::targets::call_target;
+use crate::memory::Memory;
+use crate::problem::Problem;
+use crate::proofs::ProofStore;
+use crate::recent::Recent;
+use crate::scope::Scope;
+use crate::server::guard::{self, Policy};
+use crate::server::hop;
+use crate::server::websocket::{self, WebSocket};
+use crate::upkeep::{ProofUpkeep, Upkeep};
+use crate::user::{Share, User};
+use crate::warnings::Warnings;
+
+/// An HTTP gateway to one node.
+///
+/// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
+/// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
+/// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
+///
+/// A path such as `/@bank/0xS:rates` names a target at a peer of the node.
+///
+/// With [`GatewayConfig::api`], the path is instead that of the API, and passes unchanged.
+///
+/// The router does not authenticate HTTP clients, so each acts with the channel's identity. A node's
+/// HTTPS listener authenticates its users first, and then uses [`Gateway::call_for`].
+///
+/// ```no_run
+/// # mod cmtp_client { pub use cmtp_client_core::*; pub use cmtp_client_door as door; }
+/// # fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
+/// use cmtp_client::door::{Gateway, GatewayConfig};
+/// use cmtp_codec::Pattern;
+///
+/// let mut config = GatewayConfig::default();
+/// config.scope.write.push(Pattern::parse("0xS:orders:**")?);
+/// let router = Gateway::new(channel, config).router(); // Pass it to `axum::serve`.
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Gateway {
+    context: Arc<Context>,
+    api: Option<Arc<ApiProxy>>,
+    https: Option<HttpsProxy>,
+    recent: Recent,
+    allows_cors: bool,
+    /// Derives the owner of a proof from its user.
+    owners: RandomState,
+    upkeep: Option<Upkeep>,
+}
+
+/// The parts in which gateways differ.
+struct Parts {
+    backend: Backend,
+    https: Option<HttpsProxy>,
+    scope: Scope,
+    memory: Arc<Memory>,
+    /// The API's name, and the peer that serves it.
+    api: Option<(ApiName, Option<PublicKey>)>,
+    allows_cors: bool,
+    record_recent: bool,
+    upkeep: Option<Upkeep>,
+    warn: fn(&str),
+}
+
+impl Gateway {
+    /// Creates a gateway that sends its requests on `channel`.
+    pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
+        let GatewayConfig { mut scope, api, peers, record_recent, warn } = config;
+        if let Some(api) = &api {
+            scope.include_root(&api.name);
+        }
+        let source = EvidenceSource::Quic(channel.clone());
+        let upkeep = api
+            .as_ref()
+            .map(|api| Upkeep::start(api.upkeep.clone(), &api.proofs.amender(), &source));
+        let node = RemoteNode::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs)));
+        Self::assemble(Parts {
+            backend: Backend::Remote(Box::new(node)),
+            https: None,
+            scope,
+            memory: Arc::default(),
+            allows_cors: api.as_ref().is_some_and(|api| api.allows_cors),
+            api: api.map(|ApiConfig { name, peer, .. }| (name, peer)),
+            record_recent,
+            upkeep,
+            warn,
+        })
+    }
+
+    /// Creates a reverse proxy for the API behind an HTTPS listener. It stores the proof of each call in `proofs`.
+    ///
+    /// Of `config`, only the scope and the receiver of warnings apply. The door does not know the API's route,
+    /// so every `POST` counts as a write. With any `upkeep`, this needs a Tokio runtime.
+    pub fn over_https(
+        node: HttpsNode,
+        proofs: Arc<ProofStore>,
+        upkeep: ProofUpkeep,
+        config: GatewayConfig,
+    ) -> Arc<Self> {
+        let GatewayConfig { mut scope, warn, .. } = config;
+        scope.include_root(node.api());
+        let upkeep = Upkeep::start(upkeep, &proofs.amender(), &EvidenceSource::Https(node.clone()));
+        Self::assemble(Parts {
+            backend: Backend::Https,
+            scope,
+            memory: Arc::default(),
+            api: Some((node.api().clone(), None)),
+            https: Some(HttpsProxy::new(node, proofs)),
+            allows_cors: false,
+            record_recent: false,
+            upkeep: Some(upkeep),
+            warn,
+        })
+    }
+
+    /// Creates a gateway for the users of the API `name`, inside the node itself. It shares its limit of
+    /// memory with `sibling`.
+    #[doc(hidden)]
+    pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
+        let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
+        scope.include_root(&name);
+        Self::assemble(Parts {
+            backend: Backend::Local(node),
+            https: None,
+            scope,
+            memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
+            api: Some((name, None)),
+            allows_cors: false,
+            record_recent: false,
+            upkeep: None,
+            warn: GatewayConfig::default().warn,
+        })
+    }
+
+    fn assemble(parts: Parts) -> Arc<Self> {
+        let Parts { backend, https, scope, memory, api, allows_cors, record_recent, upkeep, warn } =
+            parts;
+        let closing = CancellationToken::new();
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let context = Arc::new(Context {
+                backend,
+                scope,
+                memory,
+                recent: Recent::new(record_recent),
+                warnings: Warnings::new(warn),
+                errors: ErrorLog::new(warn),
+                tasks: TaskTracker::new(),
+                stopping: closing.child_token(),
+                closing,
+                gateway: this.clone(),
+            });
+            let api = api.map(|(name, peer)| {
+                Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
+            });
+            let recent = context.recent.handle();
+            Self { recent, context, api, https, allows_cors, owners: RandomState::new(), upkeep }
+        })
+    }
+
+    /// Checks that the node offers the API of [`GatewayConfig::api`] to this caller, if there is
+    /// one.
+    ///
+    /// # Errors
+    /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
+    pub async fn check_api(&self) -> Result<(), RoutesError> {
+        let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.api_route(&api.name, false).await.map(drop)
+    }
+
+    /// Returns the name of its API, if it has one.
+    #[doc(hidden)]
+    pub fn api_name(&self) -> Option<&ApiName> {
+        self.api.as_ref().map(|api| &api.name)
+    }
+
+    /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
+    pub const fn recent(&self) -> &Recent {
+        &self.recent
+    }
+
+    /// Returns a router that forwards every path to the node, with the checks of
+    /// [`guard`](guard::guard). Use it on a Unix socket, where `Host` is a placeholder.
+    pub fn router(self: &Arc<Self>) -> Router {
+        self.router_with(Policy { accepts_any_label: true, has_page: self.api.is_none() })
+    }
+
+    /// Like [`Gateway::router`], for a TCP port on the loopback interface: `Host` must be
+    /// `localhost` or a loopback address.
+    pub fn loopback_router(self: &Arc<Self>) -> Router {
+        self.router_with(Policy { accepts_any_label: false, has_page: false })
+    }
+
+    /// Forwards a request that was made in this process. Its `Host` and `Origin` are not checked.
+    pub async fn call(self: &Arc<Self>, mut http: Request) -> Response {
+        let responder = Responder::begin(&mut http);
+        let result = self.forward(None, http).await;
+        responder.finish(self, result)
+    }
+
+    /// Creates the share of the user that `key` stands for. Use it for all of their requests.
+    pub fn share(&self, key: impl Hash) -> Share {
+        Share { memory: self.context.memory.child(), owner: self.owners.hash_one(key).max(1) }
+    }
+
+    /// Forwards a request to the API on behalf of `user`.
+    ///
+    /// The caller has authenticated the user, and has checked `Host` and `Origin` as it needs. Use a
+    /// [`Responder`] before and after.
+    ///
+    /// # Errors
+    /// The door or the node rejected the request.
+    pub async fn call_for(
+        self: &Arc<Self>,
+        user: User,
+        http: Request,
+    ) -> Result<Response, Problem> {
+        self.forward(Some(user), http).await.map_err(Problem::for_user)
+    }
+
+    /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.
+    ///
+    /// # Errors
+    /// [`RoutesError`] gives the cause and the fix.
+    pub async fn check_door(&self) -> Result<(), RoutesError> {
+        let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.check_connection().await?;
+        node.api_route(&api.name, true).await?;
+        node.maintain_removed_users().await;
+        Ok(())
+    }
+
+    /// Checks that the node's operator has not removed the user `id` of this shared door.
+    ///
+    /// # Errors
+    /// The user was removed, or the door has never reached the node.
+    pub async fn check_user(&self, id: &str) -> Result<(), Problem> {
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.check_user(id).await
+    }
+
+    /// Returns `false` only if the node tells this shared door that its operator has removed nobody.
+    pub async fn may_have_removals(&self) -> bool {
+        let Some(node) = self.context.backend.remote() else { return true };
+        node.may_have_removals().await
+    }
+
+    /// Checks that the gateway could store a small proof.
+    ///
+    /// # Errors
+    /// The disk is full, or the directory is not writable.
+    pub fn check_space(&self) -> Result<(), Problem> {
+        match self.context.backend.remote() {
+            Some(node) => node.check_space(0),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the API's route leaves requests from other sites' pages to the API.
+    pub async fn leaves_cors_to_api(&self) -> bool {
+        let Some(api) = &self.api else { return false };
+        api.handles_cors().await
+    }
+
+    /// Cuts all WebSockets and full-duplex gRPC calls, which may never end by themselves. Call this when
+    /// a graceful stop begins.
+    pub fn end_conversations(&self) {
+        self.context.stopping.cancel();
+    }
+
+    /// Ends all streamed responses, and waits until the exchanges in flight are over and their
+    /// proofs are stored. New requests are rejected with 503. The latest proofs then get up to five seconds
+    /// for their [`ProofUpkeep`](super::ProofUpkeep).
+    pub async fn close(&self) {
+        self.context.closing.cancel();
+        self.context.tasks.close();
+        self.context.tasks.wait().await;
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.finish().await;
+        }
+    }
+
+    /// Logs a connection that the listener has rejected, within the rate limit of the gateway's
+    /// log.
+    pub fn log_rejection(&self, message: &str) {
+        self.context.errors.log(|| message.to_owned());
+    }
+
+    fn router_with(self: &Arc<Self>, policy: Policy) -> Router {
+        let respond = move |State(gateway): State<Arc<Self>>, http| gateway.respond(http, policy);
+        Router::new().fallback(respond).with_state(Arc::clone(self))
+    }
+
+    async fn respond(self: Arc<Self>, mut http: Request, policy: Policy) -> Response {
+        let responder = Responder::begin(&mut http);
+        let checked = match guard::check(http.uri(), http.headers(), policy) {
+            // [DUP-20] Browsers apply no CORS to a WebSocket, so the API could not decide.
+            Err(foreign)
+                if foreign.status() == StatusCode::FORBIDDEN
+                    && !websocket::is_requested(http.headers()) =>
+            {
+                self.check_cors(foreign).await
+            }
+            checked => checked,
+        };
+        let result = match checked {
+            Ok(()) => self.forward(None, http).await,
+            Err(problem) => Err(problem),
+        };
+        let mut response = responder.finish(&self, result);
+        if self.api.is_none() {
+            guard::add_default_headers(response.headers_mut());
+        }
+        response
+    }
+
+    /// Overrules the rejection of another site's page if both the route and the door's user agree.
+    /// The page calls with that user's identity, so the node's operator cannot decide alone.
+    async fn check_cors(&self, foreign: Problem) -> Result<(), Problem> {
+        if self.api.is_none() {
+            return Err(foreign);
+        }
+        if self.allows_cors && self.leaves_cors_to_api().await {
+            return Ok(());
+        }
+        let detail = format!(
+            "{foreign}; to leave that to the API, its route needs cors = true, and the door --cors"
+        );
+        Err(Problem::new(foreign.status(), detail))
+    }
+
+    async fn forward(
+        self: &Arc<Self>,
+        user: Option<User>,
+        mut http: Request,
+    ) -> Result<Response, Problem> {
+        hop::check_headers(http.headers())?;
+        if user.is_some() {
+            hop::check_host(&http)?;
+        }
+        hop::check_transfer_coding(http.headers())?;
+        if websocket::is_requested(http.headers()) {
+            let unsupported = |cause| Err(websocket::unsupported().because(cause));
+            match (&self.api, http.extensions().get::<WebSocket>()) {
+                (None, _) => return unsupported("start a door for one API with --for API"),
+                (_, None) => {
+                    return unsupported("a handshake is a GET over HTTP/1.1, without a body");
+                }
+                _ => {}
+            }
+        }
+        if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
+            return Ok(response);
+        }
+        if self.context.closing.is_cancelled() {
+            return Err(Problem::unavailable("the door is stopping"));
+        }
+        if let Some(https) = &self.https {
+            return Box::pin(https.forward(&self.context, http)).await;
+        }
+        match &self.api {
+            Some(api) if reflection::is_reflection(&http) => {
+                Ok(reflection::reflect(Arc::clone(api), user, http))
+            }
+            Some(api) => api.forward(user, http).await,
+            None if user.is_some() => Err(Problem::bad_gateway("a shared door needs an API")),
+            None if grpc::is_call(&http) => {
+                let detail = "gRPC needs a door for one API; start it with --for API";
+                Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
+            }
+            None => Box::pin(call_target(&self.context, http)).await,
+        }
+    }
+
+    /// Returns the first inconsistency found in the node's log, if any. From then on, requests fail
+    /// with 502.
+    pub fn broken_log(&self) -> Option<&LogBroken> {
+        self.context.backend.remote()?.broken_log()
+    }
+}
+
+impl AsRef<ErrorLog> for Gateway {
+    fn as_ref(&self) -> &ErrorLog {
+        &self.context.errors
+    }
+}
+
+impl Responder {
+    /// Logs an error of the door or the node, and returns the response to send.
+    pub fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
+        self.respond(&gateway.context.errors, result)
+    }
+}

@@ -1,0 +1,414 @@
+//! The door as a reverse proxy for one API. See `cmtp-spec/spec/26-http.md`.
+
+mod body;
+pub(super) mod request;
+pub(super) mod response;
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::{Body, HttpBody};
+use axum::http::request::Parts;
+use axum::http::{self, HeaderName, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use cmtp_client_core::Request;
+use cmtp_client_core::in_process::{CutCause, LocalHead, Sender, SentId};
+use cmtp_codec::PublicKey;
+use cmtp_codec::http::{ApiName, DoorUser, Headers, McpCall, McpHead};
+use cmtp_spec::{Status, Step};
+use futures::future::{Either, FutureExt};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::backend::lapse::Lapse;
+use crate::backend::received::{Proof, Received};
+use crate::backend::relay::Relay;
+use crate::backend::routes::{InputKind, Route};
+use crate::context::Context;
+use crate::mapping::api::body::{BodyLimits, CallBody};
+use crate::mapping::api::request::ApiRequest;
+use crate::mapping::api::response::HttpClient;
+use crate::mapping::grpc;
+use crate::mapping::headers;
+use crate::mapping::inline::InlineProof;
+use crate::mapping::mcp;
+use crate::mapping::stream::ResponseStream;
+use crate::problem::{Problem, http_status};
+use crate::recent::Exchange;
+use crate::scope::Scope;
+use crate::server::websocket;
+use crate::user::{ClientAddress, Share, User};
+
+/// Maps HTTP requests to one API, and its responses back.
+#[derive(Debug)]
+pub(crate) struct ApiProxy {
+    pub(crate) context: Arc<Context>,
+    pub(crate) name: ApiName,
+    /// The peer of the node that serves the API.
+    pub(crate) peer: Option<PublicKey>,
+}
+
+/// An HTTP request that has been read, and the resources that it holds.
+struct Call {
+    head: Parts,
+    body: CallBody,
+    user: Option<User>,
+    share: Share,
+    is_grpc: bool,
+}
+
+/// Marks the rejection of a request that had no effect, and that newer routes may change.
+#[derive(Clone, Copy)]
+struct MayBeOutdated;
+
+impl ApiProxy {
+    /// Forwards a request to the API, and stores the proof before the response leaves.
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        user: Option<User>,
+        http: http::Request<Body>,
+    ) -> Result<Response, Problem> {
+        let is_grpc = grpc::is_call(&http);
+        let (mut head, body) = http.into_parts();
+        let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
+        let body_max = self.context.backend.body_max().await?;
+        let mut route = self.route(user.is_some()).await?;
+        let mut request = self.read(&head, &route, is_grpc)?;
+        if let Some(user) = &user {
+            // An HTTP/2 request without a body has no length. Its denial must reach the journal too.
+            let length = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
+            let ApiRequest { target, headers: Headers { fields, .. }, .. } = &request;
+            self.context.backend.screen(LocalHead {
+                user: &user.identity,
+                target,
+                fields,
+                length,
+            })?;
+        }
+        let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
+        let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
+        let limits = BodyLimits {
+            max: body_max,
+            memory: &share.memory,
+            is_grpc,
+            is_searched: request.is_searched,
+            errors: &self.context.errors,
+        };
+        let newer_route = self.newer_route(Arc::clone(&route), user.is_some());
+        let body = tokio::select! {
+            biased;
+            body = CallBody::read(&head, body, &mut route, newer_route, limits) => body?,
+            // The body is not polled while it waits for memory.
+            (_, problem) = async { Lapse::of(&head).await } => return Err(problem),
+        };
+        if body.input.is_some() {
+            // The route may be newer.
+            request = self.read(&head, &route, is_grpc)?;
+        }
+        let remote = self.context.backend.remote();
+        if let Some(node) = remote {
+            node.check_space(body.whole.len())?;
+        }
+        let call = Arc::new(Call { head, body, user, share, is_grpc });
+        let mut may_repeat = self.peer.is_none();
+        loop {
+            if let Some(deadline) = deadline {
+                grpc::add_timeout(&mut request.headers, deadline)?;
+            }
+            let response = match request.mcp.take() {
+                Some(mcp) => Box::pin(self.send_mcp(&route, request, *mcp, &call)).await?,
+                None => self.send(&route, request, Arc::clone(&call)).await?,
+            };
+            if !may_repeat || response.extensions().get::<MayBeOutdated>().is_none() {
+                return Ok(response);
+            }
+            if let Some(node) = remote {
+                node.forget(&route).await;
+            }
+            route = self.route(call.user.is_some()).await?;
+            request = self.read(&call.head, &route, is_grpc)?;
+            may_repeat = false;
+        }
+    }
+
+    /// Returns whether the API's route leaves requests from other sites' pages to the API.
+    pub(crate) async fn handles_cors(&self) -> bool {
+        let route = self.route(false).await;
+        route.is_ok_and(|route| route.api.as_ref().is_some_and(|api| api.cors))
+    }
+
+    async fn route(&self, as_door: bool) -> Result<Arc<Route>, Problem> {
+        match self.peer {
+            Some(_) => Ok(Arc::new(Route::at_peer(&self.name))),
+            None => self.context.backend.api_route(&self.name, as_door).await,
+        }
+    }
+
+    /// Returns the route as the node has it now, unless `route` is new itself.
+    async fn newer_route(&self, route: Arc<Route>, as_door: bool) -> Result<Arc<Route>, Problem> {
+        let Some(node) = self.context.backend.remote() else { return Ok(route) };
+        node.forget_unless_new(&route).await;
+        Box::pin(self.route(as_door)).await
+    }
+
+    /// Converts the head of a request, and checks it against the door's scope.
+    fn read(&self, head: &Parts, route: &Route, is_grpc: bool) -> Result<ApiRequest, Problem> {
+        ApiRequest::read(head, &self.name, route, is_grpc, self.scope())
+    }
+
+    /// Returns `None` for the node's own listener, which has the whole API in its scope.
+    fn scope(&self) -> Option<&Scope> {
+        self.context.backend.remote().map(|_| &self.context.scope)
+    }
+
+    /// Like [`Self::send`], with the path that the body gives a request to an MCP route.
+    async fn send_mcp(
+        self: &Arc<Self>,
+        route: &Route,
+        request: ApiRequest,
+        head: McpHead,
+        call: &Arc<Call>,
+    ) -> Result<Response, Problem> {
+        let send = move |named: McpCall| async move {
+            let request = request.for_mcp_call(&named, &self.name, self.scope())?;
+            self.send(route, request, Arc::clone(call)).await
+        };
+        mcp::forward(head, mcp::Audience::of(&call.head), call.body.whole.clone(), send).await
+    }
+
+    /// Sends a request, and returns the response once its proof is stored.
+    async fn send(
+        self: &Arc<Self>,
+        route: &Route,
+        ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
+        call: Arc<Call>,
+    ) -> Result<Response, Problem> {
+        let Call { head, body: CallBody { whole: body, input, .. }, user, is_grpc, .. } = &*call;
+        headers.fields.extend(input.as_ref().map(|input| input.length.field()));
+        if let Some(user) = user {
+            headers.fields.extend(user.fields()?);
+        }
+        let address = head.extensions.get::<ClientAddress>().filter(|_| user.is_some());
+        let inline = head.extensions.get::<InlineProof>();
+        let sender = user.as_ref().zip(address).map(|(user, address)| Sender {
+            user: Arc::clone(&user.identity),
+            address: address.0,
+            unchecked: head.extensions.get().cloned().unwrap_or_default(),
+            span: head.extensions.get().copied(),
+            wants_frames: inline.is_some(),
+        });
+        let address = address.filter(|_| route.api.as_ref().is_some_and(|api| api.address));
+        headers.fields.extend(address.and_then(|it| it.field()));
+        let is_write = target.is_write();
+        let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
+        let departure =
+            (cancel == Some(true) || input.is_some() && !is_write).then(CancellationToken::new);
+        // The server drops this future once the client has left.
+        let client = departure.clone().map(CancellationToken::drop_guard);
+        let mut request =
+            Request::with_fields(target, headers.fields).valid_for(route.validity(body.len()));
+        if !headers.secrets.is_empty() {
+            request = request.secrets(headers.secrets);
+        }
+        if !body.is_empty() {
+            request = request.body(body.clone());
+        }
+        if let Some(peer) = self.peer {
+            request =
+                request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
+        }
+        let token = match inline {
+            Some(inline) => Some(inline.token),
+            None => self.context.backend.link_token(user.as_ref())?,
+        };
+        if let Some(token) = token {
+            request = request.public_salt(token.salt());
+        }
+        if let Some(inline) = inline {
+            request = request.inline_token(inline.token.0);
+        }
+        // [DOR-21] The node's own listener signs a read only for an inline proof or a duplex call.
+        if self.context.backend.remote().is_none() && inline.is_none() && input.is_none() {
+            request = request.unsigned();
+        }
+        let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
+        if let Some(input) = input {
+            input.start(&mut request, signer, self.context.stopping.clone(), Lapse::of(head));
+        }
+        let has_task = is_write || input.is_some();
+        let cut_cause = CutCause::default();
+        let relay = Relay {
+            request,
+            input: input.as_ref().map(|it| (Arc::clone(it), route.stored_input(it.kind))),
+            is_api_post: head.method == Method::POST,
+            is_recorded: true,
+            method: head.method.clone(),
+            is_write,
+            is_grpc: *is_grpc,
+            is_buffered: false,
+            departure,
+            cut_cause: cut_cause.clone(),
+            must_finish: cancel == Some(false),
+        };
+        if let Some(SentId(id)) = head.extensions.get() {
+            id.get_or_init(|| relay.id());
+        }
+        let proxy = Arc::clone(self);
+        // [DOR-12] A whole write gets its response, because its client could not learn the outcome otherwise.
+        let lapse = (!is_write).then(|| Lapse::of(head));
+        let lapse = async {
+            let (reason, problem) = lapse?.await;
+            cut_cause.set(reason);
+            Some(problem)
+        };
+        let exchange = self.context.track(async move {
+            let response = proxy.exchange(&relay, sender, &call).await;
+            relay.identify(response.unwrap_or_else(IntoResponse::into_response))
+        });
+        let exchange = match has_task {
+            // A write or a duplex call gets its proof even if the client leaves.
+            true => Either::Left(tokio::spawn(exchange)),
+            false => Either::Right(exchange.map(Ok)),
+        };
+        let mut response = tokio::select! {
+            biased;
+            response = exchange => response.map_err(|panic| {
+                Problem::new(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
+                    .with_unknown_outcome(is_write)
+            })?,
+            Some(problem) = lapse => return Err(problem),
+        };
+        // A stream learns from its body that the client has left.
+        drop(client.map(DropGuard::disarm));
+        if let Some(token) = token {
+            response.extensions_mut().insert(token);
+        }
+        headers::report_dropped(response.headers_mut(), &dropped);
+        self.context.warnings.log_dropped(&dropped, "this name is reserved");
+        Ok(response)
+    }
+
+    /// Relays a request, and converts the response for the client of `call`.
+    async fn exchange(
+        &self,
+        relay: &Relay,
+        sender: Option<Sender>,
+        call: &Call,
+    ) -> Result<Response, Problem> {
+        let Context { backend, recent, .. } = &*self.context;
+        let share = &call.share;
+        // The link of such a call would open without any credential.
+        let is_open = call.user.as_ref().is_some_and(|it| it.identity.id == DoorUser::ANONYMOUS)
+            && sender.as_ref().is_none_or(|it| it.unchecked.fingerprint.is_none());
+        let received = backend
+            .call(relay, sender, share.owner, &self.context.warnings, &self.context.recent)
+            .await?;
+        let index = received.journal_index();
+        let identified = received.identified_user();
+        let secrets = is_open.then(|| received.secret_sides(relay.request.origin()));
+        let client = call.client(relay);
+        // A response without a durable entry proves nothing, and stays plain.
+        let inline = call.head.extensions.get::<InlineProof>().filter(|_| index.is_some());
+        let (mut response, has_proof) = match received {
+            // [HTP-33] The request may have a secret header as a field, so it must not be stored.
+            Received::Complete(complete, _)
+                if complete.view().status() == Status::BAD_REQUEST
+                    && complete.view().refused_at() == Some(Step::ADMIT) =>
+            {
+                let mut response =
+                    Problem::from_response(complete.view(), relay.is_write).into_response();
+                if !complete.view().is_outcome_unknown() {
+                    response.extensions_mut().insert(MayBeOutdated);
+                }
+                (response, index.is_some())
+            }
+            // [WHD-5] Without a session, the node has not checked whether the path is withheld.
+            Received::Complete(complete, Proof::Whole(_))
+                if call.user.is_some()
+                    && complete.view().refused_at() == Some(Step::ADMIT)
+                    && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
+                        .contains(&complete.view().status()) =>
+            {
+                let response = client.complete(complete.view());
+                (response.unwrap_or_else(IntoResponse::into_response), index.is_some())
+            }
+            Received::Complete(complete, proof) => {
+                // The node sees only that the input broke off, and the door knows why.
+                let failure = || relay.input.as_ref()?.0.failure();
+                let explain = |problem| {
+                    let is_unknown = relay.is_write && complete.view().is_outcome_unknown();
+                    failure().map_or(problem, |it| it.with_unknown_outcome(is_unknown))
+                };
+                let mut response = client
+                    .complete(complete.view())
+                    .unwrap_or_else(|problem| explain(problem).into_response());
+                if let (Some(inline), Proof::Whole(frames)) = (inline, &proof) {
+                    *response.body_mut() = Body::empty();
+                    if !relay.is_write {
+                        share.memory.check_share(frames.len())?;
+                    }
+                    *response.body_mut() = share.memory.charge(frames.clone()).into();
+                    response.extensions_mut().insert(inline.framed(complete.view().serve_layer()));
+                }
+                drop(complete);
+                let (method, status) = (relay.method.as_str(), response.status().as_u16());
+                let recorded = backend.store(relay.id(), share.owner, proof).await;
+                recent.add(|| {
+                    Exchange::new(relay.request.origin(), method, status).with(recorded.recent)
+                });
+                (response, recorded.has_proof)
+            }
+            Received::Streamed(chunks, recording) => {
+                let layer = chunks.head()?;
+                let mut status = http_status(layer.status, false);
+                let mut headers = client.headers(layer, chunks.secrets().into_iter());
+                let framed = inline.map(|it| Extension(it.framed(Some(layer))));
+                let kind = relay.input.as_ref().map(|(input, _)| input.kind);
+                if kind == Some(InputKind::WebSocket)
+                    && layer.status.0 == StatusCode::SWITCHING_PROTOCOLS
+                {
+                    status = StatusCode::SWITCHING_PROTOCOLS;
+                    websocket::accept(&mut headers);
+                }
+                let has_proof = recording.has_proof() || index.is_some();
+                let cut_cause = chunks.cut_cause().cloned();
+                let body = ResponseStream::new(&self.context, chunks, recording, relay).into_body();
+                (
+                    (status, headers, cut_cause.map(Extension), framed, body).into_response(),
+                    has_proof,
+                )
+            }
+        };
+        // The proof is stored first, because it is evidence against such a node.
+        if let Some(node) = backend.remote() {
+            node.check_log_after(relay)?;
+        }
+        if let Some(index) = index {
+            response.extensions_mut().insert(index);
+        }
+        if let Some(secrets) = secrets {
+            response.extensions_mut().insert(secrets);
+        }
+        if let Some(user) = identified {
+            response.extensions_mut().insert(user);
+        }
+        if !has_proof {
+            response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
+        }
+        Ok(response)
+    }
+}
+
+impl Call {
+    fn client(&self, relay: &Relay) -> HttpClient<'_> {
+        HttpClient {
+            head: &self.head,
+            share: &self.share,
+            is_https: self.user.as_ref().is_some_and(|it| it.is_https),
+            is_write: relay.is_write,
+            is_grpc: relay.is_grpc,
+        }
+    }
+}
+
+/// The header that tells a client that the door could not store the proof.
+pub(crate) const PROOF: HeaderName = HeaderName::from_static("cmtp-proof");

@@ -1,0 +1,30 @@
+//! The check that keeps a local API closed to other machines.
+
+use cmtp_base::LocalMark;
+use cmtp_codec::{Digest, Fqmn};
+use cmtp_server_store::refusal::Refusal;
+
+use crate::access::local_apis::POLICY_ID;
+use crate::access::rule::Access;
+use crate::access::token::TokenKind;
+
+/// [POL-19] Rejects a login from another machine if only the built-in `permit` allows its request.
+pub(crate) fn check_local_caller(
+    access: Access<'_>,
+    target: &Fqmn,
+    exporter_digest: &Digest,
+) -> Result<(), Refusal> {
+    // Anyone can log in, but every other token is the operator's choice.
+    let is_login = matches!(access.token.kind(), TokenKind::Session(_));
+    if !is_login
+        || access.policy_caller.decide(target).policies != [POLICY_ID]
+        || LocalMark::is_set(exporter_digest)
+    {
+        return Ok(());
+    }
+    Err(Refusal::forbidden(format!(
+        "{} is open only to programs on the node's machine, and this one has not shown that it runs there; \
+         the operator can run `cmtpd policy allow`",
+        target.target()
+    )))
+}

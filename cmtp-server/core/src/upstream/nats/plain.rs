@@ -1,0 +1,274 @@
+//! Plain services, which receive a body and reply with a body.
+
+mod api;
+mod caller;
+mod error;
+mod headers;
+mod responders;
+
+use async_nats::Message;
+use bytes::Bytes;
+use cmtp_codec::Field;
+use cmtp_codec::http::Headers;
+use cmtp_server_store::refusal::{Refusal, headers_too_large};
+use cmtp_spec::{BusAuth, Status};
+use hyper::header::HeaderMap;
+use tokio::time::Instant;
+
+pub(super) use self::caller::CallerSigner;
+use crate::config::{ApiSettings, Config, Destination, NamedSubjects, RouteConfig, api_of};
+use crate::service::adapter::subject_of;
+use crate::service::fields::{check_not_expected, reject_url_fields};
+use crate::service::plan::{
+    CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, Planner, Request, Running,
+    Work,
+};
+use crate::service::{Call, Reply};
+use crate::telemetry::ClientSpan;
+use crate::upstream::api::{SkippedValues, client_address};
+use crate::upstream::caller::CallerHeaders;
+use crate::upstream::fields::bad;
+use crate::upstream::nats::Bus;
+use crate::upstream::nats::failure::RequestFailure;
+use crate::upstream::nats::link::Outgoing;
+use crate::upstream::nats::plain::api::NatsApi;
+use crate::upstream::nats::plain::error::ReplyError;
+use crate::upstream::nats::plain::headers::NatsHeaders;
+use crate::upstream::nats::requester::Requester;
+use crate::upstream::service_error::ErrorResponse;
+use crate::upstream::trace::name_span;
+
+/// The handler of a route to a plain service.
+pub struct Plain {
+    requester: Requester,
+    /// The subject that a target route names, or the prefix of an API's subjects.
+    subject: Option<String>,
+    /// Set for an API route.
+    api: Option<NatsApi>,
+    /// The subjects that belong to other routes.
+    of_others: Vec<NamedSubjects>,
+    headers: NatsHeaders,
+    /// Whether the node signs the caller headers.
+    signs: bool,
+    refusals_have_no_effect: bool,
+    body_max: u64,
+}
+
+/// A caller's request, checked but not yet published.
+struct NatsRequest<'a> {
+    service: &'a Plain,
+    subject: String,
+    headers: HeaderMap,
+    payload: Bytes,
+    /// The field that names the caller's headers that the service does not get.
+    replaced: Option<Field>,
+    door_user: Option<String>,
+    is_of_listener: bool,
+}
+
+impl Plain {
+    pub fn new(bus: &Bus, route: &RouteConfig, config: &Config, skipped: &SkippedValues) -> Self {
+        Self {
+            requester: Requester::new(bus, route),
+            subject: route.subject().map(str::to_owned),
+            api: api_of(route)
+                .zip(route.subject())
+                .map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
+            of_others: config.subjects_of_others(route),
+            headers: NatsHeaders::new(route),
+            signs: route.signs,
+            refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
+            body_max: config.body_max,
+        }
+    }
+
+    /// Returns the route's API if its service is missing.
+    pub fn failing_api(&self) -> Option<&ApiSettings> {
+        self.api.as_ref().filter(|it| it.responders.lock().are_missing()).map(|it| &it.api.settings)
+    }
+
+    /// Takes over what is known about the responders, if `old` is the same API before a reload.
+    pub fn inherit(&self, old: &Self) {
+        if let (Some(new), Some(before)) = (&self.api, &old.api)
+            && new.api.settings.name == before.api.settings.name
+            && self.subject == old.subject
+        {
+            let known = before.responders.lock().clone();
+            *new.responders.lock() = known;
+        }
+    }
+}
+
+impl Planner for Plain {
+    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        let Call { target, origin, .. } = *request.call;
+        check_not_expected(target, origin)?;
+        let payload = payload_of(request.call)?;
+        let mut headers = self.headers.request(origin, request.secrets)?;
+        let mut needs = Needs::default();
+        let (subject, handling) = match &self.api {
+            Some(nats) => {
+                let mapped =
+                    nats.map(&Head { target, origin, length: payload.len() as u64 }, &headers)?;
+                nats.api.add_headers(&mut headers, request, client_address(request)?)?;
+                needs.readings = Some(mapped.readings);
+                (mapped.subject, mapped.handling)
+            }
+            None => {
+                reject_url_fields(origin)?;
+                let subject = subject_of(self.subject.as_deref(), target)?;
+                let dispatch = Some((subject.clone(), BusAuth::PLAIN));
+                let has_secret_fields = self.headers.has_secret_fields(origin);
+                (subject, Handling { dispatch, has_secret_fields, ..Handling::default() })
+            }
+        };
+        // [NAT-42] A caller could otherwise evade the other route's policies and withheld paths.
+        if self.of_others.iter().any(|it| it.has(&subject)) {
+            let detail = format!("the subject {subject} belongs to another route; call that route");
+            return Err(Refusal::not_found(detail).without_effect());
+        }
+        let work = NatsRequest {
+            service: self,
+            subject,
+            replaced: self.headers.remove_unlisted(&mut headers)?,
+            headers,
+            payload,
+            door_user: request.door_user.map(str::to_owned),
+            is_of_listener: request.is_in_node,
+        };
+        Ok(Plan { needs, ..Plan::new(work, handling) })
+    }
+
+    fn check_head(&self, head: &Head<'_>) -> Result<CheckedHead, Refusal> {
+        let Some(nats) = &self.api else { return Ok(CheckedHead::default()) };
+        let readings = nats.map(head, &self.headers.filter.head(head.origin)?)?.readings;
+        Ok(CheckedHead { readings: Some(readings), upload_max: nats.api.settings.upload_max })
+    }
+}
+
+impl Work for NatsRequest<'_> {
+    fn run<'a>(mut self: Box<Self>, Context { call, span, .. }: Context<'a, '_>) -> Running<'a>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move {
+            let span = ClientSpan::start(span, "dispatch", call.origin, Some(call.time_left));
+            // A target route passes the caller's value unchanged.
+            if self.service.api.is_some() {
+                name_span(&mut self.headers, "", &span);
+            }
+            let mut extras = Extras::default();
+            let reply = self.publish(call).await.and_then(|it| self.convert(it, call, &mut extras));
+            span.end(reply.as_ref().err());
+            Ok(Outcome { reply, extras })
+        })
+    }
+}
+
+impl NatsRequest<'_> {
+    /// Publishes the request, and waits for its reply.
+    async fn publish(&self, call: &Call<'_>) -> Result<Message, Refusal> {
+        let Self { service, subject, .. } = self;
+        let is_write = call.target.is_write();
+        let deadline = Instant::now() + call.time_left;
+        let mut result = service.requester.request(self.outgoing(call)?, deadline).await;
+        // [NAT-27] A read is sent once more. If NATS is down, the loss remains the cause.
+        if !is_write && matches!(result, Err(RequestFailure::ConnectionLost)) {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let request = self.outgoing(&Call { time_left, ..*call })?;
+            match Box::pin(service.requester.request(request, deadline)).await {
+                Err(RequestFailure::Down | RequestFailure::Stalled) => {}
+                second => result = second,
+            }
+        }
+        match (&service.api, &result) {
+            (Some(nats), Ok(_)) => nats.responders.lock().found(subject),
+            (Some(nats), Err(RequestFailure::NoResponders)) => {
+                nats.responders.lock().missed(subject)
+            }
+            _ => {}
+        }
+        result.map_err(|failure| failure.refusal(subject, is_write))
+    }
+
+    /// Returns the request with the headers that name the caller.
+    fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
+        let Self { service, subject, payload, .. } = self;
+        let mut headers = service.headers.to_nats(&self.headers)?;
+        let signer = service.requester.bus.keys.signer();
+        // [NAT-23] [NAT-24]
+        CallerHeaders::new(signer.keys.public(), call).insert_into(
+            &mut headers,
+            subject,
+            payload,
+            self.door_user.as_deref(),
+            service.signs.then_some(signer.as_ref()),
+        );
+        Ok(Outgoing {
+            subject,
+            headers,
+            payload: payload.clone(),
+            is_write: call.target.is_write(),
+        })
+    }
+
+    /// Converts the service's reply, which may be its own error.
+    fn convert(
+        &self,
+        message: Message,
+        call: &Call<'_>,
+        extras: &mut Extras,
+    ) -> Result<Reply, Refusal> {
+        let service = self.service;
+        let error = ReplyError::of(&message);
+        let received = message.headers.unwrap_or_default();
+        let fits = message.payload.len() as u64 <= service.body_max;
+        // [NAT-5] A reply above the node's body limit is 502.
+        if !fits && error.is_none() {
+            return Err(Refusal::bad_response(
+                "the service's response exceeds this node's size limit",
+            ));
+        }
+        let headers = service.headers.of_service(&received, &self.headers);
+        let passed = service.headers.reply(&headers, call.origin);
+        let mut passed = passed.map_err(|_header| headers_too_large())?;
+        if let Some(NatsApi { api, .. }) = &service.api {
+            if error.is_none() {
+                api.add_values(Status::OK, &headers, Some(&message.payload), &mut passed);
+            }
+            passed.fields.extend(api.named_user(&headers, self.is_of_listener));
+        }
+        let Headers { mut fields, secrets, .. } = passed;
+        fields.extend(self.replaced.clone());
+        fields.extend((!secrets.is_empty()).then(|| secrets.field()));
+        extras.secrets = secrets;
+        let Some(error) = error else {
+            return Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) }
+                .checked();
+        };
+        let is_write = call.target.is_write();
+        // [NAT-4] The server sets status lines too, so the operator's guarantee does not cover them.
+        let is_harmless = service.refusals_have_no_effect && !error.has_status_line;
+        let error = error.record(service.api.is_some(), &mut fields);
+        let body = if fits {
+            Ok(message.payload)
+        } else {
+            Err(format!("exceeds {} bytes", service.body_max))
+        };
+        Err(error.with_response(ErrorResponse {
+            headers: &headers,
+            fields,
+            body,
+            is_write,
+            is_harmless,
+        })?)
+    }
+}
+
+fn payload_of(call: &Call<'_>) -> Result<Bytes, Refusal> {
+    match (call.origin.data(), call.args()) {
+        (Some(_), Some(_)) => Err(bad("this service takes a body or arguments, not both")),
+        (Some(body), None) => Ok(body.clone()),
+        (None, args) => Ok(Bytes::copy_from_slice(args.unwrap_or_default().as_bytes())),
+    }
+}

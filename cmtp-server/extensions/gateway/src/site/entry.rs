@@ -1,0 +1,102 @@
+//! The admission of a request under its user's limits, for a call or for the console.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::response::Response;
+use cmtp_client_door::{Lapse, Problem};
+use cmtp_codec::http::DoorUser;
+
+use crate::site::call::LAYERS_SIZE;
+use crate::site::{Site, Visit};
+use crate::users::credentials::lapse_problem;
+use crate::users::forwarded::Client;
+use crate::users::limits::{Account, Party, Permit};
+use crate::users::metered::Role;
+use crate::users::queue::RequestSize;
+
+/// A request in flight.
+#[derive(Clone)]
+pub struct Entry {
+    permit: Arc<Permit>,
+    lapse: Lapse,
+}
+
+impl Site {
+    /// Waits until `party` may make a request without a body, whose query has `bytes`.
+    pub async fn enter(
+        &self,
+        party: Party,
+        user: &Arc<DoorUser>,
+        bytes: usize,
+        lapse: Lapse,
+        visit: &Visit<'_>,
+    ) -> Result<Entry, Problem> {
+        let head = LAYERS_SIZE + bytes;
+        let size = RequestSize {
+            head,
+            headers: 0,
+            body: Some(0),
+            counts_by_address: false,
+            is_websocket: false,
+        };
+        Ok(Entry { permit: self.wait_for_permit(party, user, size, &lapse, visit).await?, lapse })
+    }
+
+    /// Waits for a place among the requests of `party`, unless its credential or the listener ends first.
+    /// The groups of `user` select the limits.
+    pub(super) async fn wait_for_permit(
+        &self,
+        party: Party,
+        user: &Arc<DoorUser>,
+        size: RequestSize,
+        lapse: &Lapse,
+        visit: &Visit<'_>,
+    ) -> Result<Arc<Permit>, Problem> {
+        let permit = tokio::select! {
+            biased;
+            permit = self.limiter.account(party, user).enter(size, visit.backlog) => Arc::new(permit?),
+            () = visit.stop.cancelled() => return Err(Problem::unavailable(STOPPING).after(1)),
+            reason = lapse.reason() => return Err(lapse_problem(reason)),
+        };
+        visit.rejections.accept();
+        Ok(permit)
+    }
+
+    /// Calls the site's API for `user`.
+    pub async fn call_as(
+        &self,
+        user: DoorUser,
+        Entry { permit, lapse }: &Entry,
+        client: Client,
+        request: Request,
+    ) -> Result<Response, Problem> {
+        let user = Self::user(Arc::new(user), lapse.clone(), permit, client, LAYERS_SIZE);
+        self.gateway.call_for(user, request).await
+    }
+}
+
+impl Entry {
+    pub fn account(&self) -> &Arc<Account> {
+        &self.permit.account
+    }
+
+    /// Lets the response end with `lapse` instead.
+    pub fn until(self, lapse: Lapse) -> Self {
+        Self { lapse, ..self }
+    }
+
+    /// Fails if the response must end.
+    pub fn check(&self) -> Result<(), Problem> {
+        self.lapse.check()
+    }
+
+    /// Charges `response` to the user, and ends it with their credential.
+    pub fn meter(&self, response: Response) -> Response {
+        self.permit.note_response(&response);
+        response
+            .map(|body| Site::metered(body, &self.lapse, &self.permit, Role::Response, false, None))
+    }
+}
+
+const STOPPING: &str = "the listener is stopping; the request was not sent";

@@ -1,0 +1,87 @@
+//! [CLU-50] The shared settings that this machine's files last matched, which its edits start from.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_codec::Digest;
+use cmtp_server_core::access::local_apis::load_policies;
+use cmtp_server_core::config::{CLUSTER, Config, read_peers, shared_part};
+use cmtp_server_node::epoch::SharedSettings;
+use cmtp_server_node::recovery::NodeNotes;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::cluster::admin::{PARTS, parts_of, peers_text, policy_text};
+use crate::cluster::member::MemberState;
+
+/// The files with the digest of each of the [`PARTS`].
+#[derive(Clone, Debug)]
+pub(super) struct Baseline(PathBuf);
+
+impl Baseline {
+    pub(super) fn of(data: &Path) -> Self {
+        Self(data.join(CLUSTER))
+    }
+
+    /// Records the parts in which `own` equals `current`. Without a record, the next change of that part
+    /// is rejected, so a failure is safe.
+    pub(super) fn record(&self, current: &SharedSettings, own: &[Option<String>; 3]) {
+        for ((part, text), own) in PARTS.into_iter().zip(parts_of(current)).zip(own) {
+            if own.as_ref() == Some(&text) && !self.has(part, &text) {
+                let digest = Digest::of(text.as_bytes());
+                let _rejects_later = write_whole(&self.file(part), &digest.0, Existing::Replace);
+            }
+        }
+    }
+
+    /// Records every part of `current`.
+    pub(super) fn record_all(&self, current: &SharedSettings) {
+        self.record(current, &parts_of(current).map(Some));
+    }
+
+    pub(super) fn has(&self, part: &str, text: &str) -> bool {
+        fs::read(self.file(part)).is_ok_and(|it| it == Digest::of(text.as_bytes()).0)
+    }
+
+    fn file(&self, part: &str) -> PathBuf {
+        self.0.join(format!("baseline-{part}"))
+    }
+}
+
+impl MemberState {
+    /// Compares the member's files with each new version of the cluster's settings. Never returns.
+    pub(super) async fn keep_baseline(self: &Arc<Self>) {
+        let mut compared = None;
+        loop {
+            let state = Arc::clone(self);
+            let compare = move || {
+                let notes = NodeNotes::read(state.standby.replica.index()).ok()?;
+                // Without an entry, `Standby::settings` would create a policy directory.
+                let version = Some([Some(notes.config?), notes.policy, notes.peers]);
+                if version != compared {
+                    let local = &state.standby.local;
+                    let current = state.standby.settings().ok()?;
+                    Baseline::of(&local.data).record(&current, &own_parts(local, true));
+                }
+                version
+            };
+            compared = spawn_blocking(compare).await.ok().flatten();
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the parts that this machine has valid files for. Without a directory, it has no peers.
+pub(super) fn own_parts(config: &Config, has_config: bool) -> [Option<String>; 3] {
+    let policies = load_policies(&config.policy_folder(), &config.local_apis());
+    [
+        has_config.then(|| shared_part(&config.to_toml())),
+        policies.ok().map(|it| policy_text(it.note())),
+        read_peers(&config.data).ok().map(|it| peers_text(&it)),
+    ]
+}
+
+const INTERVAL: Duration = Duration::from_millis(500);

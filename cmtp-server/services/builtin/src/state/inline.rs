@@ -1,0 +1,69 @@
+//! Inline values in listings, which save the caller one request per key.
+
+use std::time::Duration;
+
+use cmtp_server_core::service::Call;
+use cmtp_server_core::service::fields::text;
+use cmtp_server_store::refusal::Refusal;
+use cmtp_server_store::share::pool::Portion;
+use data_encoding::BASE64;
+use tokio::time::Instant;
+
+use crate::state::list::{Inline, ListRow};
+use crate::state::values::Values;
+
+impl Inline {
+    fn new(value: &[u8]) -> Self {
+        // JSON takes six bytes for each of the other control characters.
+        let is_short = |text: &&str| text.bytes().all(|it| it >= b' ' || b"\t\n\r".contains(&it));
+        match str::from_utf8(value).ok().filter(is_short) {
+            Some(text) => Self::Data(text.to_owned()),
+            None => Self::Base64(BASE64.encode(value)),
+        }
+    }
+}
+
+/// [EVT-10] Adds values to the rows if the request includes them, within the size, memory and time
+/// limits.
+pub(super) async fn add_values(
+    rows: &mut [ListRow],
+    values: &Values,
+    call: &Call<'_>,
+    budget: &mut Portion<'_>,
+) -> Result<(), Refusal> {
+    match text(call.origin, INCLUDE)? {
+        None => return Ok(()),
+        Some("values") => {}
+        Some(other) => {
+            let detail = format!("the field {INCLUDE} is {other:?}; expected values");
+            return Err(Refusal::bad_request(detail));
+        }
+    }
+    // [LIM-10] The rows stay in memory while values are read. If the budget is exhausted, the
+    // caller has to fetch the values separately.
+    if budget.take(rows.iter().map(|row| row.target.len() as u64 + ROW_BYTES).sum()).is_err() {
+        return Ok(());
+    }
+    let (mut left, deadline) = (PAGE_BYTES, Instant::now() + PAGE_TIME);
+    for row in rows {
+        let Some(size) = row.size.filter(|size| *size <= left.min(VALUE_BYTES)) else { continue };
+        if Instant::now() > deadline || budget.take(2 * size).is_err() {
+            break;
+        }
+        left -= size;
+        let key = row.target.split_once(':').map_or("", |(_, key)| key).to_owned();
+        let value = values.read(row.entry, key, Some(budget.account())).await?;
+        row.value = value.map(|value| Inline::new(&value.data));
+    }
+    Ok(())
+}
+
+const INCLUDE: &str = "include";
+/// Maximum size of an inline value. For a larger one, a separate request adds little cost.
+const VALUE_BYTES: u64 = 16 << 10;
+/// Maximum total size of the values in a page: 1 KiB for each of 1,000 keys.
+const PAGE_BYTES: u64 = 1 << 20;
+/// Time limit for reading the values of a page, well below the request deadline.
+const PAGE_TIME: Duration = Duration::from_secs(5);
+/// Maximum size of a row in bytes, excluding its target and value.
+const ROW_BYTES: u64 = 160;

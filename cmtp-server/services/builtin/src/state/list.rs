@@ -1,0 +1,160 @@
+//! Paged listings of the keys below a target, and of the versions of a key.
+
+use cmtp_codec::{Fqmn, Layer};
+use cmtp_server_core::access::recheck::CallerRights;
+use cmtp_server_core::service::fields::{AFTER, LIST, VERB, number, text};
+use cmtp_server_core::service::order::{View, key, prefix_end};
+use cmtp_server_core::service::{Call, Reply};
+use cmtp_server_store::clock;
+use cmtp_server_store::refusal::Refusal;
+use cmtp_spec::Opcode;
+use serde::Serialize;
+
+use crate::state::cursor;
+use crate::state::rows::{KeyState, Rows, Version, key_of, key_prefix};
+
+/// The verb of a State read that requests a listing instead of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verb {
+    /// The keys below the target.
+    List,
+    /// The versions of the key.
+    History,
+}
+
+/// A page of rows.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Page {
+    pub(super) keys: Vec<ListRow>,
+    /// The value of the `after` field that fetches the next page, or `None` on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct ListRow {
+    pub(super) target: String,
+    version: u64,
+    time: Option<String>,
+    /// Size of the value in bytes, or `None` for a removal.
+    pub(super) size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<String>,
+    #[serde(flatten)]
+    pub(super) value: Option<Inline>,
+    /// The journal entry that contains the value.
+    #[serde(skip)]
+    pub(super) entry: u64,
+}
+
+/// A value encoded as a JSON member of its row, at most twice its original length.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Inline {
+    Data(String),
+    Base64(String),
+}
+
+impl Verb {
+    /// Parses the `verb` field of an origin, if present.
+    pub(crate) fn of(origin: &Layer) -> Result<Option<Self>, Refusal> {
+        match text(origin, VERB)? {
+            None => Ok(None),
+            Some(LIST) => Ok(Some(Self::List)),
+            Some("history") => Ok(Some(Self::History)),
+            Some(other) => {
+                let detail =
+                    format!("unknown verb {other:?} for reading State; expected list or history");
+                Err(Refusal::bad_request(detail))
+            }
+        }
+    }
+}
+
+/// Returns a page of the keys below the target that the caller may read.
+pub(super) fn keys(
+    rows: &Rows,
+    call: &Call<'_>,
+    caller_rights: &CallerRights,
+) -> Result<Page, Refusal> {
+    let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
+    let below = key_prefix(&format!("{}:", key(call.target)));
+    let below = below.strip_suffix(&[0]).unwrap_or(&below);
+    let end = prefix_end(below.to_vec());
+    let after = text(call.origin, AFTER)?.unwrap_or(call.target.target());
+    let mut last = cursor::position(rows, call, after)?;
+    let mut page = Page::default();
+    // Hidden and removed keys cost as much as listed ones.
+    for _ in 0..MAX_SCANNED {
+        let from = prefix_end(key_prefix(&last));
+        let row = view.first(from.as_slice().max(below)..&end)?;
+        let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
+        let target = format!("{}:{key}", Opcode::S);
+        // [STT-5] Each key is authorized as if it were the target.
+        if let KeyState::Value(version) = rows.key_state(&view, &key, now)?
+            && Fqmn::parse_target(&target).is_ok_and(|it| caller_rights.may(&it))
+        {
+            if page.keys.len() == limit {
+                page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());
+                return Ok(page);
+            }
+            page.keys.push(ListRow::new(target, version));
+        }
+        last = key;
+    }
+    // [STT-5] The last key that was examined may be a hidden one.
+    page.next = Some(cursor::seal(rows, call, &last)?);
+    Ok(page)
+}
+
+/// Returns a page of the key's versions, newest first.
+pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
+    let (key, limit, after) = (key(call.target), limit(call)?, number(call.origin, AFTER)?);
+    let mut page = Page::default();
+    let mut found = rows.versions(&View::durable(rows.index()), &key, after, limit + 1)?;
+    if found.is_empty() {
+        return Err(Refusal::not_found(format!("no versions of {}:{key} found", Opcode::S)));
+    }
+    let is_all = found.len() <= limit;
+    found.truncate(limit);
+    page.next = found.last().filter(|_| !is_all).map(|it| it.version.to_string());
+    page.keys =
+        found.into_iter().map(|it| ListRow::new(format!("{}:{key}", Opcode::S), it)).collect();
+    Ok(page.reply())
+}
+
+fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
+    let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
+    if limit == 0 {
+        return Err(Refusal::bad_request("the field limit is 0; use 1 to 1000"));
+    }
+    Ok(usize::try_from(limit).unwrap_or(usize::MAX))
+}
+
+impl Page {
+    pub(super) fn reply(&self) -> Reply {
+        Reply::ok("application/json", serde_json::to_string(self).unwrap_or_default())
+    }
+}
+
+impl ListRow {
+    fn new(target: String, Version { version, entry, info }: Version) -> Self {
+        let expires = info.expires.and_then(clock::text_of);
+        Self {
+            target,
+            version,
+            time: clock::text_of(info.time),
+            size: info.size,
+            expires,
+            value: None,
+            entry,
+        }
+    }
+}
+
+/// Origin field that sets the page size.
+const LIMIT: &str = "limit";
+/// Maximum number of rows in a page.
+const PAGE: u64 = 1000;
+/// Maximum number of keys examined for one page.
+const MAX_SCANNED: usize = 10_000;

@@ -1,0 +1,351 @@
+//! Connections to an HTTP service over TCP, TLS or a Unix socket, and the sending of a request on one.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cmtp_base::{Proxy, ProxyError, ProxyUse};
+use cmtp_client_door::spell_handshake;
+use cmtp_server_core::config::{HttpRoute, HttpRouteError, HttpServer};
+use cmtp_server_store::proxy::optional_proxy;
+use cmtp_spec::{BusAuth, limits};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use hyper::http::uri::Scheme;
+use hyper::rt::Executor;
+use hyper::{Request, Response, Uri, Version};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::ProtocolVersion;
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::duplex::RequestBody;
+use crate::socket::{self, Endpoint, ReadAfterReset};
+use crate::tls::ResumingConnector;
+use crate::upload::BodyEnd;
+use crate::{tls, tunnel};
+
+pub(super) type HttpRequest = Request<RequestBody>;
+
+/// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
+/// a slow reader or a server's stream limit cannot delay other callers.
+pub(super) enum Sender {
+    Http1 { sender: http1::SendRequest<RequestBody>, tasks: Option<TaskGuard> },
+    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, tasks: Option<TaskGuard> },
+}
+
+/// The tasks of a connection. With a streamed body, they end with its sender, even if the service has
+/// stopped reading (DUP-8).
+#[derive(Clone)]
+struct Tasks(Option<(CancellationToken, TaskTracker)>);
+
+/// Ends the [`Tasks`] when it is dropped.
+pub(super) struct TaskGuard {
+    _cancel: DropGuard,
+    tracker: TaskTracker,
+}
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
+    fn execute(&self, task: F) {
+        match &self.0 {
+            Some((token, tracker)) => {
+                drop(tracker.spawn(token.clone().run_until_cancelled_owned(task)))
+            }
+            None => drop(tokio::spawn(task)),
+        }
+    }
+}
+
+impl Sender {
+    pub(super) async fn send(
+        &mut self,
+        mut request: HttpRequest,
+    ) -> Result<Response<Incoming>, TrySendError<HttpRequest>> {
+        match self {
+            Self::Http1 { sender, .. } => {
+                if request.headers().contains_key(UPGRADE) {
+                    spell_handshake(request.extensions_mut());
+                }
+                sender.try_send_request(request).await
+            }
+            Self::Http2 { sender, scheme, .. } => {
+                // RFC 9113 section 8.3.1: `:authority` replaces `host`.
+                let host = request.headers_mut().remove(HOST);
+                let mut parts = request.uri().clone().into_parts();
+                parts.scheme = Some(scheme.clone());
+                parts.authority = host.and_then(|host| host.as_bytes().try_into().ok());
+                // Without an authority, the connection rejects the request.
+                *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
+                sender.try_send_request(request).await
+            }
+        }
+    }
+
+    pub(super) async fn ready(&mut self) -> hyper::Result<()> {
+        match self {
+            Self::Http1 { sender, .. } => sender.ready().await,
+            Self::Http2 { sender, .. } => sender.ready().await,
+        }
+    }
+
+    /// Waits until the connection of a streamed body has written the bytes that it has taken.
+    pub(super) async fn close(mut self) {
+        let (Self::Http1 { tasks, .. } | Self::Http2 { tasks, .. }) = &mut self;
+        let Some(tasks) = tasks.take() else { return };
+        drop(self);
+        tasks.tracker.close();
+        tasks.tracker.wait().await;
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1 { sender, .. } => sender.is_closed(),
+            Self::Http2 { sender, .. } => sender.is_closed(),
+        }
+    }
+
+    pub(super) const fn version(&self) -> Version {
+        match self {
+            Self::Http1 { .. } => Version::HTTP_11,
+            Self::Http2 { .. } => Version::HTTP_2,
+        }
+    }
+}
+
+/// A connection that has carried no request.
+pub(super) struct NewConnection {
+    pub(super) sender: Sender,
+    /// Whether the server may still reject the handshake, as in TLS 1.3. Otherwise the same alert may
+    /// follow a request that was executed.
+    pub(super) is_unconfirmed: bool,
+}
+
+/// The way in which a new connection will end.
+enum Ending {
+    Plain,
+    /// Its request has `connection: close`.
+    ByServer,
+    /// Its request has a streamed body.
+    OfUpload(BodyEnd),
+}
+
+/// An upstream server.
+#[derive(Clone)]
+pub(super) struct Server {
+    address: ServerAddress,
+    /// Only an external route can have one. An unusable one fails each connection.
+    proxy: Option<Result<Box<Proxy>, ProxyError>>,
+    /// Set for one of the servers of a host name.
+    pub(super) endpoint: Option<Endpoint>,
+    /// The value of the `host` header.
+    pub(super) host: HeaderValue,
+    /// The scheme and authority, such as `http://127.0.0.1:8080`.
+    pub(super) origin: String,
+    /// The origin, or the path of a Unix socket, for logs and metrics.
+    pub(super) name: String,
+}
+
+#[derive(Clone)]
+enum ServerAddress {
+    Tcp { host: String, port: u16, tls: Option<(ResumingConnector, ServerName<'static>)> },
+    Unix(PathBuf),
+}
+
+impl Server {
+    /// Returns some upstreams of a route. Reads its certificates.
+    pub(super) fn all_of(
+        route: &HttpRoute,
+        servers: &[HttpServer],
+    ) -> Result<Vec<Self>, HttpRouteError> {
+        let settings = &route.upstreams.tls;
+        let is_tls = route.bus_auth() == BusAuth::HTTPS;
+        let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
+        let is_external = route.api.as_ref().is_some_and(|api| api.is_external);
+        let uses = if is_external { optional_proxy() } else { ProxyUse::Never };
+        let open = |server| {
+            let server = Self::new(server, tls.as_ref(), settings.server_name())?;
+            let proxy = uses.proxy_for(&server.name).transpose().map(|it| it.map(Box::new));
+            Ok(Self { proxy, ..server })
+        };
+        servers.iter().map(open).collect()
+    }
+
+    fn new(
+        server: &HttpServer,
+        tls: Option<&TlsConnector>,
+        server_name: Option<&str>,
+    ) -> Result<Self, HttpRouteError> {
+        let (address, authority) = match server {
+            HttpServer::Tcp { host, port, authority, .. } => {
+                let name = ServerName::try_from(server_name.unwrap_or(host).to_owned());
+                let tls = tls.map(|tls| Ok((ResumingConnector::new(tls), name?))).transpose();
+                let tls = tls.map_err(|_: InvalidDnsNameError| HttpRouteError::Url)?;
+                (ServerAddress::Tcp { host: host.clone(), port: *port, tls }, authority.as_str())
+            }
+            HttpServer::Unix(path) => (ServerAddress::Unix(path.clone()), LOCALHOST),
+        };
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let name = match &address {
+            ServerAddress::Tcp { .. } => format!("{scheme}://{authority}"),
+            ServerAddress::Unix(path) => format!("unix:{}", path.display()),
+        };
+        // A server with several certificates rejects a `host` that differs from the requested name.
+        let authority = match (server_name, &address) {
+            (Some(name), ServerAddress::Tcp { port: 443, .. }) => name.to_owned(),
+            (Some(name), ServerAddress::Tcp { port, .. }) => format!("{name}:{port}"),
+            _ => authority.to_owned(),
+        };
+        // The authority was parsed from a URL, so it is a valid value.
+        let host = authority.parse().unwrap_or(HeaderValue::from_static(LOCALHOST));
+        Ok(Self {
+            address,
+            proxy: None,
+            endpoint: None,
+            host,
+            origin: format!("{scheme}://{authority}"),
+            name,
+        })
+    }
+
+    /// Returns the host name and the port, unless this is an IP address or a Unix socket, or a proxy looks it up.
+    pub(super) fn host_name(&self) -> Option<(&str, u16)> {
+        let ServerAddress::Tcp { host, port, .. } = &self.address else { return None };
+        (self.proxy.is_none() && host.parse::<IpAddr>().is_err()).then_some((host, *port))
+    }
+
+    /// Returns one of the servers of this host name.
+    pub(super) fn at(&self, endpoint: Option<Endpoint>) -> Self {
+        Self { endpoint, ..self.clone() }
+    }
+
+    /// Gives the server a store of TLS sessions of its own. Servers with one name reject each other's tickets.
+    pub(super) fn with_own_tickets(mut self) -> Self {
+        if let ServerAddress::Tcp { tls: Some((connector, _)), .. } = &mut self.address {
+            *connector = connector.with_new_tickets();
+        }
+        self
+    }
+
+    /// Opens a connection within `limit`. Without TLS, HTTP/2 starts with prior knowledge.
+    pub(super) async fn connect(
+        &self,
+        version: Version,
+        limit: Duration,
+    ) -> io::Result<NewConnection> {
+        self.open(version, limit, Ending::Plain).await
+    }
+
+    /// Like [`Self::connect`], for `request`.
+    pub(super) fn connect_for(
+        &self,
+        request: &HttpRequest,
+        limit: Duration,
+    ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
+        let ending = match request.body() {
+            RequestBody::Streamed(body) => Ending::OfUpload(body.end.clone()),
+            RequestBody::Whole(_)
+                if request.headers().get(CONNECTION).is_some_and(|it| it == "close") =>
+            {
+                Ending::ByServer
+            }
+            RequestBody::Whole(_) => Ending::Plain,
+        };
+        self.open(request.version(), limit, ending)
+    }
+
+    async fn open(
+        &self,
+        version: Version,
+        limit: Duration,
+        ending: Ending,
+    ) -> io::Result<NewConnection> {
+        let is_streamed = matches!(ending, Ending::OfUpload(_));
+        let deadline = Instant::now() + limit;
+        let mut is_unconfirmed = false;
+        let connecting = async {
+            match &self.address {
+                ServerAddress::Tcp { host, port, tls } => {
+                    let stream = match &self.proxy {
+                        Some(Err(error)) => return Err(io::Error::other(error.clone())),
+                        Some(Ok(proxy)) => {
+                            Box::pin(tunnel::connect(proxy, host, *port, deadline)).await?
+                        }
+                        None => {
+                            socket::connect(host, *port, self.endpoint.as_ref(), deadline).await?
+                        }
+                    };
+                    let stream = match ending {
+                        Ending::OfUpload(end) if version != Version::HTTP_2 => {
+                            ReadAfterReset::ending_with_reset(stream, end)?
+                        }
+                        Ending::ByServer => ReadAfterReset::closed_by_server(stream),
+                        _ => ReadAfterReset::new(stream),
+                    };
+                    let Some((tls, name)) = tls else {
+                        return handshake(stream, version, Scheme::HTTP, is_streamed).await;
+                    };
+                    let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
+                    let stream = tls.connect(name.clone(), alpn, stream).await?;
+                    is_unconfirmed =
+                        stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+                    handshake(stream, version, Scheme::HTTPS, is_streamed).await
+                }
+                ServerAddress::Unix(path) => {
+                    let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
+                    handshake(stream, version, Scheme::HTTP, is_streamed).await
+                }
+            }
+        };
+        let sender = timeout_at(deadline, connecting).await??;
+        Ok(NewConnection { sender, is_unconfirmed })
+    }
+}
+
+/// Starts HTTP on `stream`. The connection's task exits when the sender is dropped or the server
+/// closes the connection. A pending request receives the error.
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    version: Version,
+    scheme: Scheme,
+    is_streamed: bool,
+) -> io::Result<Sender> {
+    let stream = TokioIo::new(stream);
+    let tasks = Tasks(is_streamed.then(Default::default));
+    let guard =
+        tasks.0.clone().map(|(token, tracker)| TaskGuard { _cancel: token.drop_guard(), tracker });
+    if version != Version::HTTP_2 {
+        let mut builder = http1::Builder::new();
+        builder.max_headers(limits::FIELDS_MAX as usize);
+        // RFC 9112 section 5.1: a proxy removes such spaces.
+        builder.allow_spaces_after_header_name_in_responses(true);
+        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+        tasks.execute(async move { _ = connection.with_upgrades().await });
+        return Ok(Sender::Http1 { sender, tasks: guard });
+    }
+    let mut builder = http2::Builder::new(tasks.clone());
+    builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
+    // A busy server may answer late, and TCP keepalive finds a dead host.
+    builder.keep_alive_timeout(PING_INTERVAL);
+    // [LIM-10] The window is memory that no budget covers.
+    builder.initial_stream_window_size(limits::STREAM_WINDOW as u32);
+    builder.initial_connection_window_size(CONNECTION_WINDOW);
+    let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+    tasks.execute(async move { _ = connection.await });
+    Ok(Sender::Http2 { sender, scheme, tasks: guard })
+}
+
+/// h2 counts an unread frame as 256 bytes, and ends the connection at half of this window. That must
+/// allow for a stream's window full of the shortest gRPC messages, which have 5 bytes.
+const CONNECTION_WINDOW: u32 = 32 << 20;
+const LOCALHOST: &str = "localhost";
+/// Silence on an HTTP/2 request after which the server is pinged. By default, gRPC servers close a
+/// connection that pings more often than every five minutes.
+const PING_INTERVAL: Duration = Duration::from_secs(310);
