@@ -768,6 +768,18 @@ pub fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     found
 }
 
+/// The `src` folders of the codec, the client and the node, with all of their inner crates.
+pub fn source_folders() -> Vec<PathBuf> {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("a manifest");
+    let (_, rest) = manifest.split_once("\ndefault-members = [").expect("a list of members");
+    let (members, _) = rest.split_once(']').expect("the list ends");
+    members
+        .split('"')
+        .filter(|member| member.starts_with("cmtp-") && *member != "cmtp-spec")
+        .map(|member| root().join(member).join("src"))
+        .collect()
+}
+
 /// The workspace's root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

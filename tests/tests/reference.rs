@@ -47,8 +47,8 @@ fn configuration() {
 fn variables() {
     let page = format!("# Environment variables\n{}", help_tables("Environment", "Variable"));
     // A variable that the source names must be in the program's top-level help.
-    for directory in ["cmtp-client/src", "cmtp-client/shared/base/src", "cmtp-server/src"] {
-        for file in files(&root().join(directory), &["rs"]) {
+    for directory in cmtp_tests::source_folders() {
+        for file in files(&directory, &["rs"]) {
             let text = fs::read_to_string(&file).unwrap();
             let is_name = |it: &&str| it.chars().all(|it| it == '_' || it.is_ascii_uppercase());
             // Only tests set these.

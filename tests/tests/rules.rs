@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use cmtp_tests::{files, root};
+use cmtp_tests::{files, root, source_folders};
 
 #[test]
 fn every_must_is_cited_by_code_and_by_a_test() {
@@ -48,19 +48,7 @@ fn rules() -> BTreeMap<String, bool> {
 /// Returns the rules cited by code and the rules cited by tests.
 fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut code, mut tests) = (BTreeSet::new(), BTreeSet::new());
-    for name in [
-        "cmtp-codec",
-        "cmtp-client",
-        "cmtp-client/shared/base",
-        "cmtp-client/shared/pki",
-        "cmtp-client/shared/policy",
-        "cmtp-client/shared/bus",
-        "cmtp-client/shared/journal",
-        "cmtp-client/shared/view",
-        "cmtp-client/shared/contract",
-        "cmtp-server",
-    ] {
-        let sources = root().join(name).join("src");
+    for sources in source_folders() {
         for file in files(&sources, &["rs"]) {
             let text = fs::read_to_string(&file).expect("a source is text");
             // The workspace directory may have any name.
