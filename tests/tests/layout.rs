@@ -1,100 +1,59 @@
-//! Imports run in one direction in the node and in the client. See `ARCHITECTURE.md`.
+//! Imports run in one direction within each crate. Cargo orders the crates. See `ARCHITECTURE.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-use cmtp_tests::{files, root};
+use cmtp_tests::{files, root, source_folders};
 
-/// The node's modules. Each may import only those in later rows.
-const SERVER: &[&[&str]] = &[
-    &["gateway"],
-    &["fleet"],
-    &["erasure"],
-    &["cluster", "witness"],
-    &["listeners"],
-    &["node"],
-    &["pipeline"],
-    &["routes"],
-    &["builtin"],
-    &["upstream"],
-    &["service"],
-    &["access"],
-    &["storage", "telemetry"],
-    &["config", "node_keys"],
-    &["share"],
-    &["clock", "descriptors", "limits", "pool", "proxy", "refusal", "test_hooks", "weak_map"],
-];
+const CORE: &str = "cmtp-server/core/src";
+const DOOR: &str = "cmtp-client/door/src";
 
-/// The modules of the node's gateway. Each may import only those in later rows.
-const GATEWAY: &[&[&str]] = &[
-    &["in_node", "standalone"],
-    &["listener"],
-    &["console"],
-    &["site"],
-    &["proofs"],
-    &["in_process"],
-    &["link"],
-    &["access_log", "users"],
-];
-
-/// The node's folders in which no modules import each other in a circle.
-const WITHOUT_CIRCLES: [&str; 8] =
-    ["access", "builtin", "gateway", "listeners", "routes", "service", "storage", "upstream"];
-
-/// The client's modules. Each may import only those in later rows.
-const CLIENT: &[&[&str]] = &[
-    &["door"],
-    &["audit", "evidence", "load", "service"],
-    &["archive"],
-    &["api", "https"],
-    &["connection"],
-    &["session"],
-    &["quic"],
-    &["message"],
-    &["trust"],
-    &["identity"],
-    &["home", "url"],
+/// The crates in which no modules import each other in a circle, each with the prefix of those modules.
+const WITHOUT_CIRCLES: [(&str, &str); 10] = [
+    ("cmtp-client/core/src", ""),
+    ("cmtp-server/store/src", ""),
+    (CORE, ""),
+    (CORE, "access::"),
+    (CORE, "quic::"),
+    (CORE, "service::"),
+    (CORE, "upstream::"),
+    ("cmtp-server/services/builtin/src", ""),
+    ("cmtp-server/extensions/ops/src", ""),
+    ("cmtp-server/extensions/gateway/src", ""),
 ];
 
 #[test]
-fn server_imports_point_down() {
-    check_order("cmtp-server/src", SERVER);
-}
-
-#[test]
-fn client_imports_point_down() {
-    check_order("cmtp-client/src", CLIENT);
-}
-
-#[test]
-fn gateway_imports_point_down() {
-    let row_of = |module: &str| {
-        let row = GATEWAY.iter().position(|row| row.contains(&module));
-        row.unwrap_or_else(|| panic!("{module} has no row in {}", file!()))
-    };
-    for (module, used) in imports_within("gateway") {
-        for other in used {
-            assert!(row_of(&other) > row_of(&module), "gateway::{module} imports {other}");
-        }
+fn the_core_depends_on_no_service_or_extension() {
+    let manifest = fs::read_to_string(root().join("cmtp-server/core/Cargo.toml")).unwrap();
+    let manifest: toml::Table = manifest.parse().unwrap();
+    let dependencies = manifest["dependencies"].as_table().unwrap();
+    assert!(dependencies.contains_key("cmtp-server-store"), "{dependencies:?}");
+    for name in dependencies.keys().filter_map(|it| it.strip_prefix("cmtp-")) {
+        let is_shared = root().join("cmtp-client/shared").join(name).is_dir();
+        let is_below = ["spec", "codec", "client-core", "server-store"].contains(&name);
+        assert!(is_shared || is_below, "the core depends on cmtp-{name}");
     }
 }
 
 #[test]
 fn the_modules_of_a_folder_are_in_no_circle() {
     let mut count = 0;
-    for folder in WITHOUT_CIRCLES {
-        let imports = imports_within(folder);
+    for (directory, prefix) in WITHOUT_CIRCLES {
+        let imports = imports_within(directory, prefix);
         count += imports.values().flatten().count();
         let rest = without_leaves(imports);
-        assert!(rest.is_empty(), "in {folder}, these are in a circle, or import one: {rest:#?}");
+        assert!(
+            rest.is_empty(),
+            "in {directory} {prefix}, these are in a circle, or import one: {rest:#?}"
+        );
     }
-    assert!(count > 40, "only {count} imports were found");
+    assert!(count > 100, "only {count} imports were found");
 }
 
 #[test]
 fn a_fleets_node_does_not_import_the_uploads_that_drive_it() {
-    let imports = imports_within("node");
+    let imports = imports_within("cmtp-server/node/src", "");
     assert!(imports["archive"].contains("fleet") && !imports["fleet"].contains("archive"));
 }
 
@@ -114,7 +73,7 @@ fn every_form_of_import_is_found() {
 
 #[test]
 fn each_folder_has_an_opening_comment() {
-    for directory in ["cmtp-server/src", "cmtp-client/src"].map(|it| root().join(it)) {
+    for directory in source_folders() {
         for file in files(&directory, &["rs"]).iter().filter(|it| it.with_extension("").is_dir()) {
             assert!(fs::read_to_string(file).unwrap().starts_with("//! "), "{}", file.display());
         }
@@ -123,8 +82,7 @@ fn each_folder_has_an_opening_comment() {
 
 #[test]
 fn the_map_of_the_code_names_only_files_that_exist() {
-    let crates = ["cmtp-server/src", "cmtp-client/src", "tests/tests"];
-    let all = Vec::from_iter(crates.iter().flat_map(|it| files(&root().join(it), &["rs"])));
+    let all = Vec::from_iter(source_folders().iter().flat_map(|it| files(it, &["rs"])));
     let map = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let mut names = Vec::from_iter(map.split('`').filter(|it| it.ends_with(".rs")));
     assert!(names.len() > 50, "{names:?}");
@@ -141,32 +99,26 @@ fn cli_helpers_import_no_command() {
 }
 
 #[test]
-fn quic_stays_in_its_listener() {
-    let mut users = users_of("cmtp-server/src", "quinn::");
-    users.retain(|path| !path.starts_with("listeners/quic"));
+fn quic_stays_in_its_module() {
+    let mut users = users_of(CORE, "quinn::");
+    users.retain(|path| !path.with_extension("").starts_with("quic"));
     // The outlet writes a response to a QUIC stream, or passes it to the HTTPS listener.
     assert_eq!(users, [PathBuf::from("pipeline/outlet.rs")]);
 }
 
 #[test]
 fn the_pipeline_imports_no_service() {
-    let pipeline = sources("cmtp-server/src").filter(|it| module_of(it).starts_with("pipeline"));
-    let services = BTreeSet::from_iter(pipeline.flat_map(|it| paths_after("crate::", &it.code)));
-    assert!(services.iter().any(|it| it.starts_with("service::plan::")), "{services:?}");
-    for path in services {
-        let is_service = ["builtin", "upstream"].iter().any(|it| path.starts_with(it));
-        let is_allowed = ["builtin::names::Names", "upstream::peer::Links"].contains(&&*path);
-        // An empty path is a group, which could hide any of the others.
-        assert!(!path.is_empty() && (!is_service || is_allowed), "{path:?}");
-    }
+    let pipeline = sources(CORE).filter(|it| module_of(it).starts_with("pipeline"));
+    let paths = BTreeSet::from_iter(pipeline.flat_map(|it| paths_in(&module_of(&it), &it.code)));
+    assert!(paths.iter().any(|it| it.starts_with("service::plan::")), "{paths:?}");
+    // NATS is the only service in the core's crate.
+    assert!(!paths.iter().any(|it| it.starts_with("upstream::nats")), "{paths:?}");
 }
 
 #[test]
 fn no_pipeline_type_has_methods_in_more_than_three_files() {
     let mut files: BTreeMap<String, BTreeSet<PathBuf>> = BTreeMap::new();
-    for Source { path, code } in
-        sources("cmtp-server/src").filter(|it| module_of(it).starts_with("pipeline"))
-    {
+    for Source { path, code } in sources(CORE).filter(|it| module_of(it).starts_with("pipeline")) {
         for line in code.lines().filter(|line| line.starts_with("impl")) {
             let name = line
                 .rsplit(" for ")
@@ -184,41 +136,35 @@ fn no_pipeline_type_has_methods_in_more_than_three_files() {
 
 #[test]
 fn door_files_import_each_other_in_one_direction() {
-    let files =
-        BTreeMap::from_iter(sources("cmtp-client/src/door").map(|it| (module_of(&it), it.code)));
+    let mut files = BTreeMap::from_iter(sources(DOOR).map(|it| (module_of(&it), it.code)));
+    files.remove("lib");
     // The file that a path leads to is its longest prefix that is a module.
     let file_of = |path: &String| {
         files.keys().filter(|it| format!("{path}::").starts_with(&format!("{it}::"))).max()
     };
     let mut imports = BTreeMap::new();
     for (module, code) in &files {
-        assert!(!code.contains("super::"), "{module} must import from crate::door");
-        let mut paths = paths_after("crate::door::", code);
-        let groups = code.split("crate::door::{").skip(1).map(|it| it.split('}').next().unwrap());
-        paths.extend(groups.flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()));
+        let paths = paths_in(module, code);
         let children = files.keys().filter(|it| it.starts_with(&format!("{module}::")));
         imports
             .insert(module, BTreeSet::from_iter(paths.iter().filter_map(file_of).chain(children)));
     }
-    assert!(imports.values().flatten().count() > 50, "{imports:?}");
+    assert!(imports.values().flatten().count() > 200, "{imports:?}");
     let imports = without_leaves(imports);
     assert!(imports.is_empty(), "these files are in a circle, or import one: {imports:#?}");
 }
 
 #[test]
 fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
-    let names = |text| {
-        Vec::from_iter(
-            users_of("cmtp-client/src/door", text).iter().map(|it| it.display().to_string()),
-        )
-    };
+    let names =
+        |text| Vec::from_iter(users_of(DOOR, text).iter().map(|it| it.display().to_string()));
     let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
     channel.extend(names("Channel,"));
     channel.retain(|it| !it.starts_with("upkeep"));
     let remote = ["remote", "relay", "removed", "routes"].map(|it| format!("backend/{it}.rs"));
     channel.retain(|it| it != "gateway.rs" && !remote.contains(it));
     store.retain(|it| {
-        !["backend/remote.rs", "config.rs", "gateway.rs", "mapping/https.rs", "proofs.rs"]
+        !["backend/remote.rs", "config.rs", "gateway.rs", "lib.rs", "mapping/https.rs", "proofs.rs"]
             .contains(&&**it)
     });
     assert!(channel.is_empty() && store.is_empty(), "{channel:?} {store:?}");
@@ -237,14 +183,11 @@ fn without_leaves<T: Ord + Clone>(
     imports
 }
 
-/// The modules of one of the node's folders, each with the others that it or its submodules import.
-fn imports_within(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let child = |path: &str| {
-        let below = path.strip_prefix(folder)?.strip_prefix("::")?;
-        below.split("::").next().map(str::to_owned)
-    };
+/// The modules directly below `prefix`, each with the others that it or its submodules import.
+fn imports_within(directory: &str, prefix: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let child = |path: &str| path.strip_prefix(prefix)?.split("::").next().map(str::to_owned);
     let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for source in sources("cmtp-server/src") {
+    for source in sources(directory) {
         let module = module_of(&source);
         let Some(own) = child(&module) else { continue };
         let used = paths_in(&module, &source.code).into_iter().filter_map(|it| child(&it));
@@ -255,7 +198,7 @@ fn imports_within(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
     for used in imports.values_mut() {
         used.retain(|it| modules.contains(it));
     }
-    assert!(modules.len() > 1, "{folder} has no modules");
+    assert!(modules.len() > 1, "{directory} {prefix} has no modules");
     imports
 }
 
@@ -298,37 +241,6 @@ fn add_tree<'a>(prefix: &str, code: &'a str, paths: &mut Vec<String>) -> &'a str
 
 fn module_of(source: &Source) -> String {
     source.path.with_extension("").to_str().unwrap().replace('/', "::")
-}
-
-/// The rest of each path that contains `prefix`, up to a group.
-fn paths_after(prefix: &str, code: &str) -> Vec<String> {
-    let is_end = |it: char| !it.is_alphanumeric() && !"_:".contains(it);
-    code.split(prefix).skip(1).map(|it| it.split(is_end).next().unwrap().to_owned()).collect()
-}
-
-fn check_order(directory: &str, order: &[&[&str]]) {
-    let row_of = |module: &str| order.iter().position(|row| row.contains(&module));
-    let (mut problems, mut imports) = (Vec::new(), 0);
-    for source in sources(directory) {
-        let path = &source.path;
-        let module = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
-        if module == "lib" {
-            continue;
-        }
-        let Some(row) = row_of(module) else {
-            problems.push(format!("{module} has no row in {}", file!()));
-            continue;
-        };
-        for used in paths_in(&module_of(&source), &source.code) {
-            let other = used.split("::").next().unwrap();
-            imports += 1;
-            if other != module && row_of(other).is_none_or(|other| other <= row) {
-                problems.push(format!("{} imports crate::{other}", path.display()));
-            }
-        }
-    }
-    assert!(imports > 100, "only {imports} imports were found");
-    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 fn users_of(directory: &str, text: &str) -> Vec<PathBuf> {
