@@ -40,7 +40,7 @@ fn cargo_test_builds_no_wasmtime_and_no_dependency_twice() {
     };
     let hint = "give these equal features; see tests/features";
     assert_eq!(only_in(&run, &test), BTreeSet::new(), "{hint}");
-    let optional = ["cmtp-contract", "cmtp-server"].map(str::to_owned);
+    let optional = ["cmtp-contract", "cmtp-server", "cmtp-server-core"].map(str::to_owned);
     assert_eq!(only_in(&test, &workspace), BTreeSet::from(optional), "{hint}");
 }
 
@@ -94,7 +94,7 @@ fn changed_paths_select_their_checks() {
     for (paths, expected) in [
         ("", "core rust"),
         ("cmtp-server/src/bin/cmtpd/mine.rs", "core errors:: mine:: reference:: rust"),
-        ("cmtp-server/src/bin/cmtpd/mine/new.rs", "core errors:: mine:: reference:: rust"),
+        ("cmtp-server/extensions/miner/src/new.rs", "core errors:: mine:: reference:: rust"),
         ("docs/guides/names.md\nCHANGELOG.md", "readme"),
         // A test reads this guide, and another module imports from this one.
         ("docs/guides/oidc.md", "oidc:: readme"),
