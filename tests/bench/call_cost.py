@@ -138,7 +138,7 @@ def start_collector(servers: Servers) -> list[str]:
     servers.nginx("collector", address, "1", f"server {{ listen {address}; client_max_body_size 0; return 200; }}")
     # The queue holds all spans of a load, so that none is dropped uncounted.
     variables = [f"OTEL_EXPORTER_OTLP_ENDPOINT=http://{address}", "OTEL_BSP_MAX_QUEUE_SIZE=8192"]
-    return ["env", *variables, "RUST_LOG=warn,cmtp_server::telemetry=info"]
+    return ["env", *variables, "RUST_LOG=warn,cmtp_server_core::telemetry=info"]
 
 
 def measure(options: argparse.Namespace, folder: Path, path: str) -> None:
