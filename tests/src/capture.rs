@@ -1,7 +1,7 @@
 //! The only way to a server's log. Each reader first waits for the server's background threads.
 //!
 //! A debug build of `cmtpd` counts the lines and commits that it has queued and written: see
-//! `cmtp-server/src/test_hooks.rs`. A reader takes the number queued as its marker, and waits until
+//! `cmtp-server/store/src/test_hooks.rs`. A reader takes the number queued as its marker, and waits until
 //! as many are written. `cmtp` has no such queue. A release build has no counters, and is not waited for.
 
 use std::fs::{self, File, Permissions};

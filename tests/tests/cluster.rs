@@ -1,6 +1,6 @@
 //! Clusters of real processes. See `cmtp-spec/spec/31-cluster.md`.
 //!
-//! The schedules that need exact timing are in the simulation, in `cmtp-server/src/storage/cluster`.
+//! The schedules that need exact timing are in the simulation, in `cmtp-server/store/src/cluster`.
 
 mod bad_members;
 mod clients;
