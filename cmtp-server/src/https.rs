@@ -167,12 +167,6 @@ impl Https {
         config.https.as_ref()?.is_self_signed().then(|| self_signed::path(&config.data))
     }
 
-    /// Returns the place of [`Self::self_signed`] in a data directory. The file need not exist.
-    #[doc(hidden)]
-    pub fn self_signed_in(data: &Path) -> PathBuf {
-        self_signed::path(data)
-    }
-
     /// Serves until [`Https::stop`], and then until the requests in flight have finished.
     ///
     /// # Errors
@@ -278,6 +272,14 @@ impl Https {
         let trouble = self.frontend.own_trouble().filter(is_new);
         warnings.extend(trouble);
         ListenerReport { rejected, warnings }
+    }
+}
+
+#[doc(hidden)]
+impl Https {
+    /// Returns the place of [`Self::self_signed`] in a data directory. The file need not exist.
+    pub fn self_signed_in(data: &Path) -> PathBuf {
+        self_signed::path(data)
     }
 }
 

@@ -99,12 +99,12 @@ impl ArchivedCommits {
     }
 }
 
+#[doc(hidden)]
 impl Audit {
     /// Starts an audit of one node's archive in S3.
     ///
     /// # Errors
     /// [`AuditError`] if the storage fails, or the archive does not belong to the pinned node.
-    #[doc(hidden)]
     pub fn open_archive(archive: &NodeArchive, options: &AuditOptions) -> Result<Self, AuditError> {
         let node = archive.did;
         if let Some(expected) = options.pin.filter(|pin| *pin != node) {

@@ -103,45 +103,6 @@ impl Journal {
         })
     }
 
-    /// Opens an archive in S3 at the commit that starts with entry `next`.
-    #[doc(hidden)]
-    pub fn of_archive(archive: NodeArchive, next: u64) -> Self {
-        Self {
-            folder: archive.records.url().to_string().into(),
-            node: archive.did,
-            keys: if archive.reads_keys() { RecordKeys::Beside } else { RecordKeys::Nowhere },
-            next,
-            source: Source::Archive(Box::new(ArchivedCommits::new(archive))),
-            base: Arc::default(),
-            damage: Vec::new(),
-            retention_lock: None,
-        }
-    }
-
-    /// Reads only those commits of an archive in S3 that the node has at `base`.
-    #[doc(hidden)]
-    pub fn use_base(&mut self, base: Arc<Base>) {
-        if let Source::Archive(commits) = &mut self.source {
-            commits.base = Arc::clone(&base);
-            self.base = base;
-        }
-    }
-
-    /// The base. Before its index, [`Self::read`] returns only the commits that the node has kept.
-    #[doc(hidden)]
-    pub const fn base(&self) -> &Arc<Base> {
-        &self.base
-    }
-
-    /// The archive in S3 that it reads, if any.
-    #[doc(hidden)]
-    pub fn archive(&self) -> Option<&NodeArchive> {
-        match &self.source {
-            Source::Archive(commits) => Some(commits.archive()),
-            Source::Folder(_) => None,
-        }
-    }
-
     /// The number of entries in the checkpoint, or 0 without one. A running node may be ahead of this reader, so its
     /// directory has 0 too.
     pub(super) fn checkpoint_size(&self) -> u64 {
@@ -162,82 +123,12 @@ impl Journal {
         self
     }
 
-    /// [JRN-24] Continues after damage in a directory, for a search. In place of a damaged commit,
-    /// [`Self::read`] then returns an unsigned one whose records can't be decrypted.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn past_damage(mut self) -> Self {
-        if let Source::Folder(reader) = &mut self.source {
-            reader.is_verbatim = false;
-        }
-        self
-    }
-
-    /// Leaves out most commits of a directory that are before `time`, but none that a search needs for later ones.
-    #[doc(hidden)]
-    pub fn skip_until(&mut self, time: u64) {
-        if let Source::Folder(reader) = &mut self.source {
-            reader.skip_until(time);
-        }
-    }
-
     /// Leaves out the segments of a directory from the next entry up to `index`.
     pub(super) const fn skip_to(&mut self, index: u64) {
         if let Source::Folder(reader) = &mut self.source {
             reader.skip_to(index);
             self.next = index;
         }
-    }
-
-    /// Leaves out most commits of a directory that record no erasure and no expiry.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn only_notes(mut self) -> Self {
-        if let Source::Folder(reader) = &mut self.source {
-            reader.wants_only_notes = true;
-        }
-        self
-    }
-
-    /// The damage that was met so far in a directory.
-    #[doc(hidden)]
-    pub fn damage(&self) -> &[DamagedFile] {
-        &self.damage
-    }
-
-    /// Adds damage that the reader of a record has found.
-    #[doc(hidden)]
-    pub fn add_damage(&mut self, damage: &DamagedFile) {
-        damage.add_to(&mut self.damage);
-    }
-
-    /// Lets retention run while `wait` does.
-    #[doc(hidden)]
-    pub fn unlocked<T>(&self, wait: impl FnOnce() -> T) -> T {
-        let unlocked = self.retention_lock.as_ref().filter(|lock| lock.unlock().is_ok());
-        let result = wait();
-        // Without the lock, a call that expires meanwhile only reads as erased.
-        let _optional = unlocked.map(|lock| lock.lock_shared());
-        result
-    }
-
-    /// Continues in the files that retention has left during [`Self::unlocked`].
-    #[doc(hidden)]
-    pub fn renew_base(&mut self) -> Result<(), AuditError> {
-        if let Source::Folder(reader) = &mut self.source {
-            self.base = reader.renew_base()?;
-        }
-        Ok(())
-    }
-
-    /// Goes back to the start of the file with the next entry, to read what a node has added since.
-    #[doc(hidden)]
-    pub fn reopen(&mut self) -> Result<(), AuditError> {
-        if let Source::Folder(reader) = &mut self.source {
-            reader.seek(self.next)?;
-            self.next = reader.next_index();
-        }
-        Ok(())
     }
 
     /// The root key of the node that the journal claims to belong to.
@@ -305,6 +196,106 @@ impl Journal {
         };
         self.next = reader.next_index();
         Ok(next)
+    }
+}
+
+#[doc(hidden)]
+impl Journal {
+    /// Opens an archive in S3 at the commit that starts with entry `next`.
+    pub fn of_archive(archive: NodeArchive, next: u64) -> Self {
+        Self {
+            folder: archive.records.url().to_string().into(),
+            node: archive.did,
+            keys: if archive.reads_keys() { RecordKeys::Beside } else { RecordKeys::Nowhere },
+            next,
+            source: Source::Archive(Box::new(ArchivedCommits::new(archive))),
+            base: Arc::default(),
+            damage: Vec::new(),
+            retention_lock: None,
+        }
+    }
+
+    /// Reads only those commits of an archive in S3 that the node has at `base`.
+    pub fn use_base(&mut self, base: Arc<Base>) {
+        if let Source::Archive(commits) = &mut self.source {
+            commits.base = Arc::clone(&base);
+            self.base = base;
+        }
+    }
+
+    /// The base. Before its index, [`Self::read`] returns only the commits that the node has kept.
+    pub const fn base(&self) -> &Arc<Base> {
+        &self.base
+    }
+
+    /// The archive in S3 that it reads, if any.
+    pub fn archive(&self) -> Option<&NodeArchive> {
+        match &self.source {
+            Source::Archive(commits) => Some(commits.archive()),
+            Source::Folder(_) => None,
+        }
+    }
+
+    /// [JRN-24] Continues after damage in a directory, for a search. In place of a damaged commit,
+    /// [`Self::read`] then returns an unsigned one whose records can't be decrypted.
+    #[must_use]
+    pub const fn past_damage(mut self) -> Self {
+        if let Source::Folder(reader) = &mut self.source {
+            reader.is_verbatim = false;
+        }
+        self
+    }
+
+    /// Leaves out most commits of a directory that are before `time`, but none that a search needs for later ones.
+    pub fn skip_until(&mut self, time: u64) {
+        if let Source::Folder(reader) = &mut self.source {
+            reader.skip_until(time);
+        }
+    }
+
+    /// Leaves out most commits of a directory that record no erasure and no expiry.
+    #[must_use]
+    pub const fn only_notes(mut self) -> Self {
+        if let Source::Folder(reader) = &mut self.source {
+            reader.wants_only_notes = true;
+        }
+        self
+    }
+
+    /// The damage that was met so far in a directory.
+    pub fn damage(&self) -> &[DamagedFile] {
+        &self.damage
+    }
+
+    /// Adds damage that the reader of a record has found.
+    pub fn add_damage(&mut self, damage: &DamagedFile) {
+        damage.add_to(&mut self.damage);
+    }
+
+    /// Lets retention run while `wait` does.
+    pub fn unlocked<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let unlocked = self.retention_lock.as_ref().filter(|lock| lock.unlock().is_ok());
+        let result = wait();
+        // Without the lock, a call that expires meanwhile only reads as erased.
+        let _optional = unlocked.map(|lock| lock.lock_shared());
+        result
+    }
+
+    /// Continues in the files that retention has left during [`Self::unlocked`].
+    pub fn renew_base(&mut self) -> Result<(), AuditError> {
+        if let Source::Folder(reader) = &mut self.source {
+            self.base = reader.renew_base()?;
+        }
+        Ok(())
+    }
+
+    /// Goes back to the start of the file with the next entry, to read what a node has added since.
+    pub fn reopen(&mut self) -> Result<(), AuditError> {
+        if let Source::Folder(reader) = &mut self.source {
+            reader.seek(self.next)?;
+            self.next = reader.next_index();
+        }
+        Ok(())
     }
 }
 

@@ -75,41 +75,6 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Limits the bytes that the search for text decodes, in all messages together.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn within(self, budget: SearchBudget) -> Self {
-        Self { text: self.text.map(|text| text.within(budget)), ..self }
-    }
-
-    /// Compiles the filter's text only if `compiled` is empty, and leaves the result there for the next scan.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn reusing(self, compiled: &mut Option<TextSearch>) -> Self {
-        Self { text: self.text.map(|text| text.reusing(compiled)), ..self }
-    }
-
-    /// Ignores the IDs of the user and of the caller. The console must not reveal a user's DID.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_sender(self) -> Self {
-        Self { searches_sender: false, ..self }
-    }
-
-    /// Lets the text also match the whole name of a header.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_header_names(self) -> Self {
-        Self { text: self.text.map(RecordSearch::with_header_names), ..self }
-    }
-
-    /// Also finds the secrets that the journal has in clear, so that they can be erased.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_secrets(self) -> Self {
-        Self { text: self.text.map(RecordSearch::with_secrets), ..self }
-    }
-
     /// Reads the record at `index`. Returns the request that it ends, if that began in the filter's
     /// period.
     ///
@@ -178,5 +143,38 @@ impl<'a> Scan<'a> {
             request.gap = Some(SearchGap::InUser);
         }
         request
+    }
+}
+
+#[doc(hidden)]
+impl<'a> Scan<'a> {
+    /// Limits the bytes that the search for text decodes, in all messages together.
+    #[must_use]
+    pub fn within(self, budget: SearchBudget) -> Self {
+        Self { text: self.text.map(|text| text.within(budget)), ..self }
+    }
+
+    /// Compiles the filter's text only if `compiled` is empty, and leaves the result there for the next scan.
+    #[must_use]
+    pub fn reusing(self, compiled: &mut Option<TextSearch>) -> Self {
+        Self { text: self.text.map(|text| text.reusing(compiled)), ..self }
+    }
+
+    /// Ignores the IDs of the user and of the caller. The console must not reveal a user's DID.
+    #[must_use]
+    pub fn without_sender(self) -> Self {
+        Self { searches_sender: false, ..self }
+    }
+
+    /// Lets the text also match the whole name of a header.
+    #[must_use]
+    pub fn with_header_names(self) -> Self {
+        Self { text: self.text.map(RecordSearch::with_header_names), ..self }
+    }
+
+    /// Also finds the secrets that the journal has in clear, so that they can be erased.
+    #[must_use]
+    pub fn with_secrets(self) -> Self {
+        Self { text: self.text.map(RecordSearch::with_secrets), ..self }
     }
 }

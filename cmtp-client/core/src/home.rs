@@ -58,15 +58,6 @@ impl Home {
         })
     }
 
-    /// Creates the directory if it is missing, accessible only to its owner.
-    pub fn create(&self) -> io::Result<()> {
-        let mut builder = fs::DirBuilder::new();
-        builder.recursive(true);
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.create(&self.0)
-    }
-
     /// Locks the directory against writes by other processes until the result is dropped.
     pub(crate) fn lock(&self) -> io::Result<HomeLock> {
         self.create()?;
@@ -95,6 +86,18 @@ impl Home {
             }
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl Home {
+    /// Creates the directory if it is missing, accessible only to its owner.
+    pub fn create(&self) -> io::Result<()> {
+        let mut builder = fs::DirBuilder::new();
+        builder.recursive(true);
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.create(&self.0)
     }
 }
 

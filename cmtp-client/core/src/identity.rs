@@ -152,7 +152,10 @@ impl Identity {
     pub fn committed(self, recovery: RecoveryCommitment) -> Self {
         Self { recovery: Some(recovery), ..self }
     }
+}
 
+#[doc(hidden)]
+impl Identity {
     pub const fn key(&self) -> &SigningKey {
         &self.key
     }

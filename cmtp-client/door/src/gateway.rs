@@ -142,25 +142,6 @@ impl Gateway {
         })
     }
 
-    /// Creates a gateway for the users of the API `name`, inside the node itself. It shares its limit of
-    /// memory with `sibling`.
-    #[doc(hidden)]
-    pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
-        let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
-        scope.include_root(&name);
-        Self::assemble(Parts {
-            backend: Backend::Local(node),
-            https: None,
-            scope,
-            memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
-            api: Some((name, None)),
-            allows_cors: false,
-            record_recent: false,
-            upkeep: None,
-            warn: GatewayConfig::default().warn,
-        })
-    }
-
     fn assemble(parts: Parts) -> Arc<Self> {
         let Parts { backend, https, scope, memory, api, allows_cors, record_recent, upkeep, warn } =
             parts;
@@ -195,12 +176,6 @@ impl Gateway {
         let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
         let Some(node) = self.context.backend.remote() else { return Ok(()) };
         node.api_route(&api.name, false).await.map(drop)
-    }
-
-    /// Returns the name of its API, if it has one.
-    #[doc(hidden)]
-    pub fn api_name(&self) -> Option<&ApiName> {
-        self.api.as_ref().map(|api| &api.name)
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -406,6 +381,32 @@ impl Gateway {
     /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
         self.context.backend.remote()?.broken_log()
+    }
+}
+
+#[doc(hidden)]
+impl Gateway {
+    /// Creates a gateway for the users of the API `name`, inside the node itself. It shares its limit of
+    /// memory with `sibling`.
+    pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
+        let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
+        scope.include_root(&name);
+        Self::assemble(Parts {
+            backend: Backend::Local(node),
+            https: None,
+            scope,
+            memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
+            api: Some((name, None)),
+            allows_cors: false,
+            record_recent: false,
+            upkeep: None,
+            warn: GatewayConfig::default().warn,
+        })
+    }
+
+    /// Returns the name of its API, if it has one.
+    pub fn api_name(&self) -> Option<&ApiName> {
+        self.api.as_ref().map(|api| &api.name)
     }
 }
 

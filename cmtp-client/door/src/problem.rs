@@ -58,12 +58,6 @@ impl Problem {
         response.extensions().get::<Cause>().is_some()
     }
 
-    /// Returns the word for such an error in the access log.
-    #[doc(hidden)]
-    pub fn word_in(response: &Response) -> Option<ErrorWord> {
-        response.extensions().get::<Cause>().map(|cause| cause.word)
-    }
-
     /// Creates a 410 for a proof that is lost. The protocol's own 410 means an erasure.
     pub fn lost(detail: impl Into<String>) -> Self {
         let remedy = Some(remedies::ASK_OPERATOR.0.to_owned());
@@ -103,19 +97,6 @@ impl Problem {
     /// Returns the HTTP status.
     pub const fn status(&self) -> StatusCode {
         self.status
-    }
-
-    /// Returns the word for the access log, unless the error is a service's own.
-    #[doc(hidden)]
-    pub fn word(&self) -> Option<ErrorWord> {
-        (!self.is_of_service).then_some(self.word)
-    }
-
-    /// Replaces the word that follows from the status.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_word(self, word: ErrorWord) -> Self {
-        Self { word, ..self }
     }
 
     /// Returns the trailers that end a gRPC stream with this error.
@@ -225,6 +206,25 @@ impl Problem {
         };
         let problem = Self::new(http_status(status, false), error.to_string());
         Self { title: status.to_string(), ..problem }.with_unknown_outcome(is_outcome_unknown)
+    }
+}
+
+#[doc(hidden)]
+impl Problem {
+    /// Returns the word for such an error in the access log.
+    pub fn word_in(response: &Response) -> Option<ErrorWord> {
+        response.extensions().get::<Cause>().map(|cause| cause.word)
+    }
+
+    /// Returns the word for the access log, unless the error is a service's own.
+    pub fn word(&self) -> Option<ErrorWord> {
+        (!self.is_of_service).then_some(self.word)
+    }
+
+    /// Replaces the word that follows from the status.
+    #[must_use]
+    pub fn with_word(self, word: ErrorWord) -> Self {
+        Self { word, ..self }
     }
 }
 

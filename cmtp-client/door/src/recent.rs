@@ -105,9 +105,25 @@ impl Recent {
         }
     }
 
+    /// Returns all stored exchanges, newest first.
+    pub fn list(&self) -> Vec<Arc<Exchange>> {
+        self.exchanges().iter().rev().cloned().collect()
+    }
+
+    /// Returns the newest exchange with this message id.
+    pub fn find(&self, id: Uuid) -> Option<Arc<Exchange>> {
+        self.exchanges().iter().rev().find(|it| it.id == id).cloned()
+    }
+
+    fn exchanges(&self) -> MutexGuard<'_, VecDeque<Arc<Exchange>>> {
+        self.exchanges.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[doc(hidden)]
+impl Recent {
     /// Adds the latest proofs of `node` in `directory`, as the oldest exchanges. Returns the number of other
     /// proofs there. Blocks.
-    #[doc(hidden)]
     pub fn load(&self, directory: &Path, node: PublicKey) -> io::Result<usize> {
         let files = ProofFile::list(directory)?;
         let mut unlisted = files.len();
@@ -125,20 +141,6 @@ impl Recent {
         // File times are coarse.
         exchanges.make_contiguous().sort_by_key(|it| it.time);
         Ok(unlisted)
-    }
-
-    /// Returns all stored exchanges, newest first.
-    pub fn list(&self) -> Vec<Arc<Exchange>> {
-        self.exchanges().iter().rev().cloned().collect()
-    }
-
-    /// Returns the newest exchange with this message id.
-    pub fn find(&self, id: Uuid) -> Option<Arc<Exchange>> {
-        self.exchanges().iter().rev().find(|it| it.id == id).cloned()
-    }
-
-    fn exchanges(&self) -> MutexGuard<'_, VecDeque<Arc<Exchange>>> {
-        self.exchanges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

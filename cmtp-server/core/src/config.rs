@@ -393,6 +393,23 @@ impl Config {
         }
     }
 
+    /// Sets `body_max` to the requested size, capped by the limits.
+    fn limit_body(&mut self, requested: Option<u64>) {
+        // A body that cannot fit in memory would wait until it times out.
+        let max = self.limits.body_max.min(self.limits.body_memory_max);
+        self.body_max = requested.unwrap_or(max).min(max);
+        if let Some(requested) = requested.filter(|requested| *requested > max) {
+            self.remarks.push(format!(
+                "body-max = {requested}: capped at {max}, the lower of limits.body-max and limits.body-memory-max; \
+                 raise limits.body-max to match (at most {})",
+                limits::BODY_CEILING
+            ));
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Config {
     /// Lists the files that the settings name, except the data, the policies and those of `bus`.
     pub fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let of_routes =
@@ -413,22 +430,7 @@ impl Config {
         of_routes.flatten().chain(of_issuers).chain(of_tables)
     }
 
-    /// Sets `body_max` to the requested size, capped by the limits.
-    fn limit_body(&mut self, requested: Option<u64>) {
-        // A body that cannot fit in memory would wait until it times out.
-        let max = self.limits.body_max.min(self.limits.body_memory_max);
-        self.body_max = requested.unwrap_or(max).min(max);
-        if let Some(requested) = requested.filter(|requested| *requested > max) {
-            self.remarks.push(format!(
-                "body-max = {requested}: capped at {max}, the lower of limits.body-max and limits.body-memory-max; \
-                 raise limits.body-max to match (at most {})",
-                limits::BODY_CEILING
-            ));
-        }
-    }
-
     /// Returns the keys that differ in `new`, and that a node which started with `self` cannot apply.
-    #[doc(hidden)]
     pub fn keys_that_need_restart(&self, new: &Self) -> Vec<&'static str> {
         let uses_nats = |it: &Self| matches!(it.bus, Bus::Nats(_));
         let fixed = [

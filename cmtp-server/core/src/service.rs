@@ -122,37 +122,10 @@ impl Reply {
         Self { status, fields: Vec::new(), body: None, segments: None, served: None }
     }
 
-    /// Creates a streamed `text/plain` reply.
-    pub fn lines(segments: Segments) -> Self {
-        Self {
-            fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, "text/plain")],
-            segments: Some(segments),
-            ..Self::empty(Status::OK)
-        }
-    }
-
     /// Wraps the layer of a layered service, which contains its own status, fields and body.
     pub(crate) fn served(answer: Verified<BusAnswer>, chain: Chain) -> Self {
         let served = Served { answer, chain };
         Self { served: Some(Box::new(served)), ..Self::empty(Status::NONE) }
-    }
-
-    /// Returns an error if the status or a field is not allowed in a serve layer that the node
-    /// builds.
-    pub fn checked(self) -> Result<Self, Refusal> {
-        if self.served.is_some() {
-            return Ok(self);
-        }
-        let status = self.status;
-        let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
-            format!("the service responded with the invalid status {}", status.0)
-        } else {
-            let Some(field) = self.fields.iter().find(|field| !is_for_service(field)) else {
-                return Ok(self);
-            };
-            format!("the service set the field {}, which is reserved for the node", field.name)
-        };
-        Err(Refusal::bad_response(detail))
     }
 
     /// If a layered service rejected the request, returns whether its layer says that the write had
@@ -180,6 +153,36 @@ impl Reply {
             body: Some(body.into()),
             ..Self::empty(Status::OK)
         }
+    }
+}
+
+#[doc(hidden)]
+impl Reply {
+    /// Creates a streamed `text/plain` reply.
+    pub fn lines(segments: Segments) -> Self {
+        Self {
+            fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, "text/plain")],
+            segments: Some(segments),
+            ..Self::empty(Status::OK)
+        }
+    }
+
+    /// Returns an error if the status or a field is not allowed in a serve layer that the node
+    /// builds.
+    pub fn checked(self) -> Result<Self, Refusal> {
+        if self.served.is_some() {
+            return Ok(self);
+        }
+        let status = self.status;
+        let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
+            format!("the service responded with the invalid status {}", status.0)
+        } else {
+            let Some(field) = self.fields.iter().find(|field| !is_for_service(field)) else {
+                return Ok(self);
+            };
+            format!("the service set the field {}, which is reserved for the node", field.name)
+        };
+        Err(Refusal::bad_response(detail))
     }
 }
 

@@ -183,13 +183,6 @@ impl Node {
         tokio::join!(upload, erase);
     }
 
-    /// [ARC-11] Has the next upload replace a damaged part.
-    pub fn repair_part(&self, part: Part) {
-        if let Some(archiving) = &self.archiving {
-            *archiving.damaged.lock() = Some(part);
-        }
-    }
-
     /// Waits until the archive shows that the node must stop, and returns the reason.
     pub async fn superseded(&self) -> String {
         let Some(archiving) = &self.archiving else { return std::future::pending().await };
@@ -423,6 +416,16 @@ impl Node {
         }
         if let Err(error) = ArchiveState::of(&self.data).set_superseded(&fatal.to_string()) {
             tracing::error!(%error, "can't record that this node must not start again");
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// [ARC-11] Has the next upload replace a damaged part.
+    pub fn repair_part(&self, part: Part) {
+        if let Some(archiving) = &self.archiving {
+            *archiving.damaged.lock() = Some(part);
         }
     }
 }

@@ -275,6 +275,7 @@ impl SharedSettings {
     }
 }
 
+#[doc(hidden)]
 impl Node {
     /// Whether the node serves one epoch of a cluster.
     pub(crate) const fn is_member(&self) -> bool {

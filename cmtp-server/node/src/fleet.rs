@@ -178,7 +178,10 @@ impl Node {
     pub(super) fn is_certified(&self) -> bool {
         self.pipeline.iam.keys.get().fleet_link_secret().is_some()
     }
+}
 
+#[doc(hidden)]
+impl Node {
     pub fn fleet(&self) -> Option<&Arc<Membership>> {
         self.archiving.as_ref()?.fleet.as_ref()
     }

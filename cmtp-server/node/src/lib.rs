@@ -86,26 +86,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Returns the pipeline that the listeners pass requests to.
-    pub const fn pipeline(&self) -> &Arc<Pipeline> {
-        &self.pipeline
-    }
-
-    /// Returns the source of inclusion proofs.
-    pub const fn log_service(&self) -> &Arc<LogService> {
-        &self.backends.local.shared.log
-    }
-
-    /// Returns the services of the configuration in force.
-    pub fn route_services(&self) -> Arc<RouteServices> {
-        Arc::clone(&self.route_services.borrow())
-    }
-
-    /// Returns the source of health and metrics reports.
-    pub fn monitor(&self) -> &Monitor {
-        &self.monitor
-    }
-
     /// Returns the identity providers that are currently trusted.
     pub fn issuers(&self) -> Arc<Issuers> {
         Arc::clone(&self.pipeline.live().issuers)
@@ -298,6 +278,29 @@ impl Node {
     /// Reloads the policy directory now. An error is logged, and leaves the policies unchanged.
     pub async fn reload_policies(&self) {
         self.pipeline.iam.policies.reload(&self.pipeline.ledger).await;
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// Returns the pipeline that the listeners pass requests to.
+    pub const fn pipeline(&self) -> &Arc<Pipeline> {
+        &self.pipeline
+    }
+
+    /// Returns the source of inclusion proofs.
+    pub const fn log_service(&self) -> &Arc<LogService> {
+        &self.backends.local.shared.log
+    }
+
+    /// Returns the services of the configuration in force.
+    pub fn route_services(&self) -> Arc<RouteServices> {
+        Arc::clone(&self.route_services.borrow())
+    }
+
+    /// Returns the source of health and metrics reports.
+    pub fn monitor(&self) -> &Monitor {
+        &self.monitor
     }
 }
 

@@ -69,12 +69,6 @@ impl Node {
         Ok(before.keys_that_need_restart(config))
     }
 
-    /// Returns the reason that the policy directory's files are not in force, if they are invalid.
-    #[doc(hidden)]
-    pub fn policy_error(&self) -> Option<String> {
-        self.pipeline.iam.policies.trouble()
-    }
-
     /// Switches to the keys in the data directory if their list is newer, and returns whether it
     /// is.
     ///
@@ -180,6 +174,14 @@ impl Node {
             every.tick().await;
             self.check_clock();
         }
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// Returns the reason that the policy directory's files are not in force, if they are invalid.
+    pub fn policy_error(&self) -> Option<String> {
+        self.pipeline.iam.policies.trouble()
     }
 }
 

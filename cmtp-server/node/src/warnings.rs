@@ -95,6 +95,14 @@ impl Node {
         self.monitor.warnings.set_and_log(subject, warning);
     }
 
+    /// Returns the active warnings, one sentence each.
+    pub fn warnings(&self) -> Vec<String> {
+        self.monitor.warnings()
+    }
+}
+
+#[doc(hidden)]
+impl Node {
     /// Publishes the state of the HTTPS listener.
     pub fn set_listener_report(&self, report: ListenerReport) {
         self.set_warning(WarningSubject::Https, report.as_warning());
@@ -103,18 +111,12 @@ impl Node {
 
     /// Waits until the HTTPS listener has read the current configuration and its files, and returns its
     /// report. Without a listener that serves, it never returns.
-    #[doc(hidden)]
     pub async fn next_listener_report(&self) -> ListenerReport {
         let mut reports = self.monitor.warnings.listener.subscribe();
         for _ in 0..LISTENER_REPORTS {
             let _sender_is_in_self = reports.changed().await;
         }
         reports.borrow().clone()
-    }
-
-    /// Returns the active warnings, one sentence each.
-    pub fn warnings(&self) -> Vec<String> {
-        self.monitor.warnings()
     }
 }
 

@@ -124,6 +124,86 @@ impl NodeKeys {
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
+    fn online(&self) -> Result<OnlineKeys, NodeKeysError> {
+        OnlineKeys::parse(&self.text.0)
+            .ok_or_else(|| NodeKeysError::Unfit { path: online::FILE.into() })
+    }
+
+    /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
+    fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
+        let text = SecretText(online.to_text());
+        let OnlineKeys { seeds, secret, stored, list, is_member } = online;
+        let Ok(list) = list.verify() else { return Ok(None) };
+        let keys = Self {
+            tls: SigningKey::from_seed(&seeds.tls)?,
+            token: SigningKey::from_seed(&seeds.token)?,
+            layer: SigningKey::from_seed(&seeds.layer)?,
+            log: (SigningKey::from_seed(&seeds.log)?.public(), Seed(seeds.log)),
+            secrets: Secrets::new(&secret, stored),
+            list,
+            text,
+            is_member,
+        };
+        let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
+        let is_complete = USES.into_iter().all(is_listed);
+        Ok(is_complete.then_some(keys))
+    }
+
+    /// Returns the node's identity: its public root key.
+    pub fn public(&self) -> PublicKey {
+        self.list.root
+    }
+
+    /// Returns the key list that the node serves.
+    pub fn key_list(&self) -> KeyList {
+        (*self.list).clone()
+    }
+
+    /// Returns the key list as a verified value.
+    pub const fn list(&self) -> &Verified<KeyList> {
+        &self.list
+    }
+
+    /// Returns whether the node currently uses this key.
+    pub fn is_current(&self, listed: &ListedKey) -> bool {
+        USES.contains(&listed.key_use) && self.current(listed.key_use) == listed.key
+    }
+
+    /// Returns the key that verifies the checkpoints of log `number`.
+    ///
+    /// # Errors
+    /// [`NodeKeysError::Crypto`].
+    pub fn log_key(&self, number: u32) -> Result<VerifierKey, NodeKeysError> {
+        let origin = log_origin(&self.public(), number);
+        // Cannot fail: an origin is a valid name, and the key was already constructed.
+        VerifierKey::new(&origin, NoteKind::Ed25519, self.log.0)
+            .map_err(|_name| NodeKeysError::Crypto(SignatureError::Mismatch))
+    }
+
+    /// Returns the node's own persona. The node uses it to call itself or other nodes, and its
+    /// operator uses it to query the node's status.
+    ///
+    /// # Errors
+    /// [`NodeKeysError::Crypto`], although no seed is known to cause it.
+    pub fn identity(&self) -> Result<Identity, NodeKeysError> {
+        let recovery = SigningKey::from_seed(&self.derived("own recovery"))?;
+        let identity = Identity::from_seed(&self.derived(OWN_PERSONA));
+        let identity = identity.map_err(|_rejected| SignatureError::Mismatch)?;
+        Ok(identity.committed(RecoveryCommitment::to(&recovery.public())))
+    }
+
+    fn current(&self, key_use: KeyUse) -> PublicKey {
+        match key_use {
+            KeyUse::TLS => self.tls.public(),
+            KeyUse::TOKEN => self.token.public(),
+            KeyUse::LAYER => self.layer.public(),
+            _ => self.log.0,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl NodeKeys {
     /// Reloads the keys from the data directory.
     pub fn load(data: &Path) -> Result<Self, NodeKeysError> {
         let path = || data.join(online::FILE);
@@ -166,35 +246,10 @@ impl NodeKeys {
         online.save(data, Existing::Replace)
     }
 
-    fn online(&self) -> Result<OnlineKeys, NodeKeysError> {
-        OnlineKeys::parse(&self.text.0)
-            .ok_or_else(|| NodeKeysError::Unfit { path: online::FILE.into() })
-    }
-
     /// Returns a value that changes when the keys on disk do, or `None` if the file's metadata
     /// cannot be read.
     pub async fn stamp(data: &Path) -> Option<FileStamp> {
         Some(FileStamp::new(&tokio::fs::metadata(data.join(online::FILE)).await.ok()?))
-    }
-
-    /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
-    fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
-        let text = SecretText(online.to_text());
-        let OnlineKeys { seeds, secret, stored, list, is_member } = online;
-        let Ok(list) = list.verify() else { return Ok(None) };
-        let keys = Self {
-            tls: SigningKey::from_seed(&seeds.tls)?,
-            token: SigningKey::from_seed(&seeds.token)?,
-            layer: SigningKey::from_seed(&seeds.layer)?,
-            log: (SigningKey::from_seed(&seeds.log)?.public(), Seed(seeds.log)),
-            secrets: Secrets::new(&secret, stored),
-            list,
-            text,
-            is_member,
-        };
-        let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
-        let is_complete = USES.into_iter().all(is_listed);
-        Ok(is_complete.then_some(keys))
     }
 
     /// Uses one key for everything but the log, as nodes did before key lists existed. Writes
@@ -202,7 +257,6 @@ impl NodeKeys {
     ///
     /// # Errors
     /// [`NodeKeysError::Crypto`], although no seed is known to cause it.
-    #[doc(hidden)]
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeysError> {
         let root = RootKey::from_seed(*seed)?;
         let seeds =
@@ -211,37 +265,6 @@ impl NodeKeys {
         let online =
             OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list, is_member: false };
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
-    }
-
-    /// Returns the node's identity: its public root key.
-    pub fn public(&self) -> PublicKey {
-        self.list.root
-    }
-
-    /// Returns the key list that the node serves.
-    pub fn key_list(&self) -> KeyList {
-        (*self.list).clone()
-    }
-
-    /// Returns the key list as a verified value.
-    pub const fn list(&self) -> &Verified<KeyList> {
-        &self.list
-    }
-
-    /// Returns whether the node currently uses this key.
-    pub fn is_current(&self, listed: &ListedKey) -> bool {
-        USES.contains(&listed.key_use) && self.current(listed.key_use) == listed.key
-    }
-
-    /// Returns the key that verifies the checkpoints of log `number`.
-    ///
-    /// # Errors
-    /// [`NodeKeysError::Crypto`].
-    pub fn log_key(&self, number: u32) -> Result<VerifierKey, NodeKeysError> {
-        let origin = log_origin(&self.public(), number);
-        // Cannot fail: an origin is a valid name, and the key was already constructed.
-        VerifierKey::new(&origin, NoteKind::Ed25519, self.log.0)
-            .map_err(|_name| NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 
     /// [LOG-21] Returns the checkpoint signer for log `number`. Its key signs nothing else.
@@ -274,18 +297,6 @@ impl NodeKeys {
         self.secrets.derived(purpose)
     }
 
-    /// Returns the node's own persona. The node uses it to call itself or other nodes, and its
-    /// operator uses it to query the node's status.
-    ///
-    /// # Errors
-    /// [`NodeKeysError::Crypto`], although no seed is known to cause it.
-    pub fn identity(&self) -> Result<Identity, NodeKeysError> {
-        let recovery = SigningKey::from_seed(&self.derived("own recovery"))?;
-        let identity = Identity::from_seed(&self.derived(OWN_PERSONA));
-        let identity = identity.map_err(|_rejected| SignatureError::Mismatch)?;
-        Ok(identity.committed(RecoveryCommitment::to(&recovery.public())))
-    }
-
     /// [NKY-13] Returns the node's former personas, whose keys may be compromised.
     pub fn retired_personas(&self) -> impl Iterator<Item = PublicKey> {
         let retired = self.secrets.stored.iter().filter(|(purpose, _)| purpose == RETIRED);
@@ -310,15 +321,6 @@ impl NodeKeys {
     /// The key for TLS, as PKCS #8.
     pub fn tls_pkcs8(&self) -> Result<Vec<u8>, SignatureError> {
         self.tls.to_pkcs8()
-    }
-
-    fn current(&self, key_use: KeyUse) -> PublicKey {
-        match key_use {
-            KeyUse::TLS => self.tls.public(),
-            KeyUse::TOKEN => self.token.public(),
-            KeyUse::LAYER => self.layer.public(),
-            _ => self.log.0,
-        }
     }
 }
 

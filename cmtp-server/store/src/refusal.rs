@@ -24,6 +24,7 @@ pub struct Refusal {
     /// Whether a write certainly had no effect. Reported if the message has a dispatch layer.
     pub no_effect: bool,
     /// The service's own error response, if any.
+    #[doc(hidden)]
     pub service_response: Option<Box<ServiceResponse>>,
 }
 
@@ -49,6 +50,33 @@ impl Refusal {
         }
     }
 
+    /// Marks a write as certainly having had no effect.
+    #[must_use]
+    pub const fn without_effect(mut self) -> Self {
+        self.no_effect = true;
+        self
+    }
+
+    /// Sets the number of seconds to wait before a retry.
+    #[must_use]
+    pub const fn after(mut self, seconds: u64) -> Self {
+        self.retry_after = Some(seconds);
+        self
+    }
+
+    /// Adds this error to `layer`, the layer of the step that rejects the request.
+    pub fn mark(&self, layer: Layer) -> Layer {
+        let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
+        let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
+        match &self.service_response {
+            Some(service_response) => service_response.add_to(layer),
+            None => layer,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Refusal {
     pub fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(Status::BAD_REQUEST, detail)
     }
@@ -78,30 +106,6 @@ impl Refusal {
     pub const fn with_remedy(mut self, remedy: Remedy) -> Self {
         self.remedy = Some(remedy);
         self
-    }
-
-    /// Marks a write as certainly having had no effect.
-    #[must_use]
-    pub const fn without_effect(mut self) -> Self {
-        self.no_effect = true;
-        self
-    }
-
-    /// Sets the number of seconds to wait before a retry.
-    #[must_use]
-    pub const fn after(mut self, seconds: u64) -> Self {
-        self.retry_after = Some(seconds);
-        self
-    }
-
-    /// Adds this error to `layer`, the layer of the step that rejects the request.
-    pub fn mark(&self, layer: Layer) -> Layer {
-        let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
-        let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
-        match &self.service_response {
-            Some(service_response) => service_response.add_to(layer),
-            None => layer,
-        }
     }
 }
 

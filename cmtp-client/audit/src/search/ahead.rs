@@ -8,9 +8,9 @@ use cmtp_codec::journal::Commit;
 use crate::search::Scan;
 use crate::text::Searched;
 
+#[doc(hidden)]
 impl Scan<'_> {
     /// Returns whether [`Self::search_ahead`] should get another commit after `commits`, which have `bytes` in all.
-    #[doc(hidden)]
     pub fn wants_more(&self, commits: &[Commit], bytes: usize) -> bool {
         self.searches_all_text()
             && bytes < AHEAD_BYTES
@@ -18,7 +18,6 @@ impl Scan<'_> {
     }
 
     /// Searches the messages that are wholly within `commits`, all of whose records must be pushed next.
-    #[doc(hidden)]
     pub fn search_ahead(&mut self, commits: &[Commit]) {
         if self.searches_all_text() && commits.len() > 1 {
             let runs = Vec::from_iter(commits.chunks(commits.len().div_ceil(RUNS)));

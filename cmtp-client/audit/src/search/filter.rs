@@ -182,44 +182,6 @@ impl Filter {
             || !is_unnamed && self.matches_user(request) == Some(false)
     }
 
-    /// Applies the filters that a summary's row decides, except the period. Returns the filters that need
-    /// the records of this call, or `None` if it does not match. With `api`, it must be a call to that.
-    #[doc(hidden)]
-    pub fn after_row(&self, api: Option<&ApiName>, row: &CallRow) -> Option<Self> {
-        let start =
-            row.start.as_ref().filter(|start| api.is_none_or(|it| start.api == it.as_str()))?;
-        if !self.matches_row_entry(row) || self.user.as_ref().is_some_and(|it| !row.has_user(it)) {
-            return None;
-        }
-        let mut rest = Self {
-            member: self.member.clone(),
-            caller: self.caller.clone(),
-            peer: self.peer.clone(),
-            text: self.text.clone(),
-            ignore_case: self.ignore_case,
-            extent: self.extent,
-            status: self
-                .status
-                .filter(|_| !self.has_status(&[row.entry_status(), row.response_status()])),
-            ..Self::default()
-        };
-        let api = api.filter(|_| start.is_plain);
-        match api.and_then(|api| self.matches_plain_access(api, start, row.is_write)) {
-            Some(false) => return None,
-            Some(true) => {}
-            None => (rest.target, rest.method) = (self.target.clone(), self.method.clone()),
-        }
-        Some(rest)
-    }
-
-    /// Applies the filters that need only the entries of a summary's row, except the period. Only the records show
-    /// whether a client got 500 in place of the row's status.
-    #[doc(hidden)]
-    pub fn matches_row_entry(&self, row: &CallRow) -> bool {
-        let sent = sent_status(row.response_status(), row.outcome());
-        self.has_entry([row.entry_status(), row.response_status(), sent], row.id, row.is_write)
-    }
-
     /// Like [`Self::matches_access`]. Returns `None` for an opaque path.
     fn matches_plain_access(&self, api: &ApiName, start: &Start, is_write: bool) -> Option<bool> {
         let has_method = self.method.is_empty() || self.method.contains(&start.method);
@@ -343,6 +305,45 @@ impl Filter {
             }
             None => covers(target),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Filter {
+    /// Applies the filters that a summary's row decides, except the period. Returns the filters that need
+    /// the records of this call, or `None` if it does not match. With `api`, it must be a call to that.
+    pub fn after_row(&self, api: Option<&ApiName>, row: &CallRow) -> Option<Self> {
+        let start =
+            row.start.as_ref().filter(|start| api.is_none_or(|it| start.api == it.as_str()))?;
+        if !self.matches_row_entry(row) || self.user.as_ref().is_some_and(|it| !row.has_user(it)) {
+            return None;
+        }
+        let mut rest = Self {
+            member: self.member.clone(),
+            caller: self.caller.clone(),
+            peer: self.peer.clone(),
+            text: self.text.clone(),
+            ignore_case: self.ignore_case,
+            extent: self.extent,
+            status: self
+                .status
+                .filter(|_| !self.has_status(&[row.entry_status(), row.response_status()])),
+            ..Self::default()
+        };
+        let api = api.filter(|_| start.is_plain);
+        match api.and_then(|api| self.matches_plain_access(api, start, row.is_write)) {
+            Some(false) => return None,
+            Some(true) => {}
+            None => (rest.target, rest.method) = (self.target.clone(), self.method.clone()),
+        }
+        Some(rest)
+    }
+
+    /// Applies the filters that need only the entries of a summary's row, except the period. Only the records show
+    /// whether a client got 500 in place of the row's status.
+    pub fn matches_row_entry(&self, row: &CallRow) -> bool {
+        let sent = sent_status(row.response_status(), row.outcome());
+        self.has_entry([row.entry_status(), row.response_status(), sent], row.id, row.is_write)
     }
 }
 

@@ -138,11 +138,6 @@ impl Channel {
         Self { inner: Arc::clone(&self.inner), peer: None }
     }
 
-    /// Returns the identity that signs requests.
-    pub fn identity(&self) -> Arc<crate::identity::Identity> {
-        self.inner.client.shared_identity()
-    }
-
     /// Addresses a request to the channel's peer, if it has one.
     pub(crate) fn address(&self, request: Request) -> Result<Request, PrepareError> {
         match self.peer {
@@ -274,28 +269,6 @@ impl Channel {
         self.send_with_retries(request, retry_deadline(request), RetryBackoff::after_response).await
     }
 
-    /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
-    ///
-    /// The first response is returned whatever its status. This suits a proxy, whose own client
-    /// decides whether to retry.
-    ///
-    /// # Errors
-    /// As [`Channel::send`].
-    pub async fn send_until_answered(
-        &self,
-        request: &PreparedRequest,
-        timeout: Duration,
-    ) -> Result<Answer, ChannelError> {
-        let until =
-            clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
-        let sent = self.send_with_retries(request, until, |_, _| None);
-        let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
-        // An attempt before the timeout may have taken effect.
-        sent.unwrap_or_else(|_elapsed| {
-            Err(ChannelError::from(CallError::TimedOut).of(request, false))
-        })
-    }
-
     async fn send_with_retries(
         &self,
         request: &PreparedRequest,
@@ -408,6 +381,36 @@ impl Channel {
             last = Some(error);
             tokio::time::sleep(wait).await;
         }
+    }
+}
+
+#[doc(hidden)]
+impl Channel {
+    /// Returns the identity that signs requests.
+    pub fn identity(&self) -> Arc<crate::identity::Identity> {
+        self.inner.client.shared_identity()
+    }
+
+    /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
+    ///
+    /// The first response is returned whatever its status. This suits a proxy, whose own client
+    /// decides whether to retry.
+    ///
+    /// # Errors
+    /// As [`Channel::send`].
+    pub async fn send_until_answered(
+        &self,
+        request: &PreparedRequest,
+        timeout: Duration,
+    ) -> Result<Answer, ChannelError> {
+        let until =
+            clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
+        let sent = self.send_with_retries(request, until, |_, _| None);
+        let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
+        // An attempt before the timeout may have taken effect.
+        sent.unwrap_or_else(|_elapsed| {
+            Err(ChannelError::from(CallError::TimedOut).of(request, false))
+        })
     }
 }
 
@@ -527,6 +530,19 @@ impl ChannelError {
         }
     }
 
+    /// Like [`ChannelError::after`], but leaves the outcome of a read known.
+    fn of(self, request: &PreparedRequest, unknown: bool) -> Self {
+        match self {
+            error if request.is_write() => error.after(unknown),
+            Self::Prepare(error) => Self::Prepare(error),
+            Self::Connect { source, .. } => Self::Connect { source, outcome_unknown: false },
+            Self::Call { source, .. } => Self::Call { source, outcome_unknown: false },
+        }
+    }
+}
+
+#[doc(hidden)]
+impl ChannelError {
     /// Records whether an earlier attempt has an unknown outcome.
     pub fn after(mut self, unknown: bool) -> Self {
         match &mut self {
@@ -536,16 +552,6 @@ impl ChannelError {
             }
         }
         self
-    }
-
-    /// Like [`ChannelError::after`], but leaves the outcome of a read known.
-    fn of(self, request: &PreparedRequest, unknown: bool) -> Self {
-        match self {
-            error if request.is_write() => error.after(unknown),
-            Self::Prepare(error) => Self::Prepare(error),
-            Self::Connect { source, .. } => Self::Connect { source, outcome_unknown: false },
-            Self::Call { source, .. } => Self::Call { source, outcome_unknown: false },
-        }
     }
 }
 

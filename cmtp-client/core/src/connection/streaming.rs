@@ -190,11 +190,6 @@ impl Streaming {
             && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
     }
 
-    /// Returns whether the node may have the whole request. Until then a drop has no effect.
-    pub const fn is_sent(&self) -> bool {
-        self.reader.is_sent()
-    }
-
     /// Returns whether the node has passed the request to a backing service.
     pub(crate) const fn is_dispatched(&self) -> bool {
         self.reader.is_dispatched()
@@ -237,36 +232,6 @@ impl Streaming {
         }
     }
 
-    /// Like [`Streaming::next`], but returns only sealed bytes. They are empty if there is nothing new
-    /// but recorded bytes to take.
-    pub async fn next_sealed(&mut self) -> Result<Option<Bytes>, CallError> {
-        loop {
-            self.check_log().await?;
-            match self.reader.chunk() {
-                Some(chunk) if chunk.is_sealed() => return Ok(Some(chunk.data)),
-                Some(_) => {}
-                None if self.ending.is_some() => return Ok(None),
-                None if self.reader.has_recorded() => return Ok(Some(Bytes::new())),
-                None => self.advance().await?,
-            }
-        }
-    }
-
-    /// Waits until `Streaming::head` is final, without consuming a chunk. Cancel safe.
-    pub async fn wait_for_head(&mut self) -> Result<(), CallError> {
-        self.wait_until(|_| false).await
-    }
-
-    /// Like [`Streaming::wait_for_head`], but also returns once the node has asked for input.
-    pub async fn wait_for_credit(&mut self) -> Result<(), CallError> {
-        self.wait_until(Self::has_credit).await
-    }
-
-    /// Like [`Streaming::wait_for_head`], but also returns once there are recorded bytes to take.
-    pub async fn wait_for_recorded(&mut self) -> Result<(), CallError> {
-        self.wait_until(|this| this.reader.has_recorded()).await
-    }
-
     async fn wait_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), CallError> {
         while self.ending.is_none() && !self.has_streamed_head() && !is_done(self) {
             self.advance().await?;
@@ -274,19 +239,9 @@ impl Streaming {
         self.check_log().await
     }
 
-    /// Returns whether the response is a stream, and a seal covers its head.
-    pub fn has_streamed_head(&self) -> bool {
-        self.reader.has_segments() && self.deciding().is_some()
-    }
-
     /// Returns whether this is a duplex call, and the node has asked for input.
     pub(crate) fn has_credit(&self) -> bool {
         self.request().input.as_ref().is_some_and(|input| input.has_started())
-    }
-
-    /// Limits the bytes of input that [`Streaming::recording`] stores. It has hashes of the rest.
-    pub fn limit_recorded_input(&mut self, bytes: u64) {
-        self.reader.limit_recorded_input(bytes);
     }
 
     /// Returns whether this is a request of the session handshake, which needs no token.
@@ -426,6 +381,54 @@ impl Streaming {
             let keeping = keep_session(Arc::clone(&self.authenticator));
             self.renewal_task = Some(AbortOnDropHandle::new(tokio::spawn(keeping)));
         }
+    }
+}
+
+#[doc(hidden)]
+impl Streaming {
+    /// Returns whether the node may have the whole request. Until then a drop has no effect.
+    pub const fn is_sent(&self) -> bool {
+        self.reader.is_sent()
+    }
+
+    /// Like [`Streaming::next`], but returns only sealed bytes. They are empty if there is nothing new
+    /// but recorded bytes to take.
+    pub async fn next_sealed(&mut self) -> Result<Option<Bytes>, CallError> {
+        loop {
+            self.check_log().await?;
+            match self.reader.chunk() {
+                Some(chunk) if chunk.is_sealed() => return Ok(Some(chunk.data)),
+                Some(_) => {}
+                None if self.ending.is_some() => return Ok(None),
+                None if self.reader.has_recorded() => return Ok(Some(Bytes::new())),
+                None => self.advance().await?,
+            }
+        }
+    }
+
+    /// Waits until `Streaming::head` is final, without consuming a chunk. Cancel safe.
+    pub async fn wait_for_head(&mut self) -> Result<(), CallError> {
+        self.wait_until(|_| false).await
+    }
+
+    /// Like [`Streaming::wait_for_head`], but also returns once the node has asked for input.
+    pub async fn wait_for_credit(&mut self) -> Result<(), CallError> {
+        self.wait_until(Self::has_credit).await
+    }
+
+    /// Like [`Streaming::wait_for_head`], but also returns once there are recorded bytes to take.
+    pub async fn wait_for_recorded(&mut self) -> Result<(), CallError> {
+        self.wait_until(|this| this.reader.has_recorded()).await
+    }
+
+    /// Returns whether the response is a stream, and a seal covers its head.
+    pub fn has_streamed_head(&self) -> bool {
+        self.reader.has_segments() && self.deciding().is_some()
+    }
+
+    /// Limits the bytes of input that [`Streaming::recording`] stores. It has hashes of the rest.
+    pub fn limit_recorded_input(&mut self, bytes: u64) {
+        self.reader.limit_recorded_input(bytes);
     }
 }
 

@@ -21,16 +21,6 @@ pub enum EvidenceSource {
 }
 
 impl EvidenceSource {
-    /// Returns whether it may have made `seal`.
-    pub async fn may_have_signed(&self, seal: &Seal) -> bool {
-        match self {
-            Self::Quic(channel) => {
-                channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())
-            }
-            Self::Https(node) => seal.keys.as_ref().is_some_and(|it| node.is_signer(it)),
-        }
-    }
-
     /// Returns the current key list of the node that has made `seal`.
     ///
     /// # Errors
@@ -86,6 +76,19 @@ impl EvidenceSource {
         keys: &Verified<KeyList>,
     ) -> Result<Bytes, ProofRequestError> {
         ProofRequest::prove_with(seal, keys, |request| self.send(request, seal)).await
+    }
+}
+
+#[doc(hidden)]
+impl EvidenceSource {
+    /// Returns whether it may have made `seal`.
+    pub async fn may_have_signed(&self, seal: &Seal) -> bool {
+        match self {
+            Self::Quic(channel) => {
+                channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())
+            }
+            Self::Https(node) => seal.keys.as_ref().is_some_and(|it| node.is_signer(it)),
+        }
     }
 }
 

@@ -169,11 +169,6 @@ impl HttpsNode {
         self.0.body_max
     }
 
-    /// Returns the API's endpoint, if it is known to be an MCP route.
-    pub fn mcp(&self) -> Option<&McpEndpoint> {
-        self.0.mcp.get()
-    }
-
     /// [MCP-10] Like [`Self::mcp`], but fetches the document again if it has named no endpoint so far.
     pub(super) async fn current_mcp(&self) -> Option<&McpEndpoint> {
         if let Some(endpoint) = self.mcp() {
@@ -259,6 +254,14 @@ impl HttpsNode {
     /// Verifies a key list from the listener, and returns the newest one of that node.
     pub(crate) fn newest_keys(&self, received: KeyList) -> Option<Arc<Verified<KeyList>>> {
         self.0.key_lists.newest_after(Some(received).filter(|it| self.is_signer(it))?)
+    }
+}
+
+#[doc(hidden)]
+impl HttpsNode {
+    /// Returns the API's endpoint, if it is known to be an MCP route.
+    pub fn mcp(&self) -> Option<&McpEndpoint> {
+        self.0.mcp.get()
     }
 }
 

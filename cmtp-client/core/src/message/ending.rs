@@ -41,11 +41,6 @@ impl Ending {
         Self { last_segment, is_cut, ..self }
     }
 
-    /// Returns the last segment of a stream, which has the trailers of a gRPC response.
-    pub const fn last_segment(&self) -> Option<&Layer> {
-        self.last_segment.as_ref()
-    }
-
     pub(crate) fn with_secrets(self, secrets: Secrets) -> Self {
         Self { secrets, ..self }
     }
@@ -152,17 +147,6 @@ impl Ending {
         self.judgement.into_replay().map(|replay| Answer::new(replay, self.secrets))
     }
 
-    /// Returns the message without the layers between `origin` and the one with the status, and the
-    /// response's secret headers. Returns `None` for a stream.
-    pub fn into_outline(self, origin: Layer) -> Option<(Message, Secrets)> {
-        let layers = [origin, self.deciding.filter(|_| self.last_segment.is_none())?];
-        let links = layers.map(Link::Layer).into();
-        Some((
-            Message { links, interims: Vec::new(), seal: self.judgement.seal.clone() },
-            self.secrets,
-        ))
-    }
-
     /// Returns the layer with the status and the fields of the response.
     pub(crate) const fn deciding(&self) -> Option<&Layer> {
         self.deciding.as_ref()
@@ -174,5 +158,24 @@ impl Ending {
             layer: self.deciding.as_ref(),
             check: self.check.as_deref(),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Ending {
+    /// Returns the last segment of a stream, which has the trailers of a gRPC response.
+    pub const fn last_segment(&self) -> Option<&Layer> {
+        self.last_segment.as_ref()
+    }
+
+    /// Returns the message without the layers between `origin` and the one with the status, and the
+    /// response's secret headers. Returns `None` for a stream.
+    pub fn into_outline(self, origin: Layer) -> Option<(Message, Secrets)> {
+        let layers = [origin, self.deciding.filter(|_| self.last_segment.is_none())?];
+        let links = layers.map(Link::Layer).into();
+        Some((
+            Message { links, interims: Vec::new(), seal: self.judgement.seal.clone() },
+            self.secrets,
+        ))
     }
 }

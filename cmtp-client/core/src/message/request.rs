@@ -82,11 +82,6 @@ impl Request {
         self
     }
 
-    /// Creates a request with these fields.
-    pub fn with_fields(target: Fqmn, fields: Vec<Field>) -> Self {
-        Self { fields, ..Self::new(target) }
-    }
-
     /// Sets the body.
     ///
     /// No body differs from an empty body: a State write (`0xSW:ADDRESS:KEY`) without a body
@@ -153,18 +148,6 @@ impl Request {
     #[must_use]
     pub const fn repeatable(mut self, id: Uuid) -> Self {
         self.id = Some(id);
-        self
-    }
-
-    /// Sets the origin's public salt, which must be new and unpredictable (`[HSH-6]`).
-    pub const fn public_salt(mut self, salt: Salt) -> Self {
-        self.public_salt = Some(salt);
-        self
-    }
-
-    /// Takes the message ID's random bits from the token of an inline proof (`[INL-2]`).
-    pub const fn inline_token(mut self, token: [u8; 16]) -> Self {
-        self.inline_token = Some(token);
         self
     }
 
@@ -273,17 +256,40 @@ impl Request {
     }
 }
 
+#[doc(hidden)]
+impl Request {
+    /// Creates a request with these fields.
+    pub fn with_fields(target: Fqmn, fields: Vec<Field>) -> Self {
+        Self { fields, ..Self::new(target) }
+    }
+
+    /// Sets the origin's public salt, which must be new and unpredictable (`[HSH-6]`).
+    pub const fn public_salt(mut self, salt: Salt) -> Self {
+        self.public_salt = Some(salt);
+        self
+    }
+
+    /// Takes the message ID's random bits from the token of an inline proof (`[INL-2]`).
+    pub const fn inline_token(mut self, token: [u8; 16]) -> Self {
+        self.inline_token = Some(token);
+        self
+    }
+}
+
 /// A request with fixed bytes, including its id, time, salts and signature.
 ///
 /// Every attempt sends identical bytes on any connection to the same node (`[IDM-6]`), so a write
 /// is not executed twice.
 #[derive(Clone, Debug)]
 pub struct PreparedRequest {
+    #[doc(hidden)]
     pub origin: Arc<Layer>,
+    #[doc(hidden)]
     pub secrets: Option<Arc<Secrets>>,
     /// A keyed hash of the secret headers, whose values the origin does not cover.
     pub(crate) secrets_tag: Option<[u8; 16]>,
     /// The hash chain over the origin only.
+    #[doc(hidden)]
     pub chain: Chain,
     pub(crate) message_id: [u8; 16],
     pub(crate) not_after: u64,
@@ -293,6 +299,7 @@ pub struct PreparedRequest {
     /// Whether it refers to events by their numbers, which an older node reuses after a restore.
     pub(crate) names_events: bool,
     /// Set for a duplex call.
+    #[doc(hidden)]
     pub input: Option<Arc<InputReceiver>>,
 }
 

@@ -28,12 +28,6 @@ impl Answer {
         Self { replay, secrets, has_unknown_attempt: false }
     }
 
-    /// Records that an earlier attempt of the request has an unknown outcome.
-    pub const fn with_unknown_attempt(mut self, unknown: bool) -> Self {
-        self.has_unknown_attempt |= unknown;
-        self
-    }
-
     /// Returns the status.
     pub fn status(&self) -> Status {
         self.view().status()
@@ -173,6 +167,15 @@ impl Answer {
     pub(crate) fn has_failed_after_dispatch(&self) -> bool {
         self.refused_at() == Some(Step::SERVE)
             && self.replay.message.links.iter().any(|link| link.step() == Step::DISPATCH)
+    }
+}
+
+#[doc(hidden)]
+impl Answer {
+    /// Records that an earlier attempt of the request has an unknown outcome.
+    pub const fn with_unknown_attempt(mut self, unknown: bool) -> Self {
+        self.has_unknown_attempt |= unknown;
+        self
     }
 
     pub fn status_details(&self) -> StatusDetails<'_> {

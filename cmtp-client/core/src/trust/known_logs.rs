@@ -154,18 +154,6 @@ impl KnownLogs {
         logs.get(node).is_some_and(|(_, is_followed)| *is_followed)
     }
 
-    /// Returns every persona's last checkpoint of each log of `node`, with its file. Use them only for checks that
-    /// send nothing to the node.
-    ///
-    /// # Errors
-    /// As [`KnownLogs::last`].
-    pub fn all_in_home(
-        home: &Home,
-        node: &PublicKey,
-    ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
-        files_of(home, node)
-    }
-
     /// Moves every persona's checkpoint of `node` to the `evidence` directory, so that the node's
     /// next checkpoint is accepted.
     ///
@@ -255,22 +243,6 @@ impl KnownLogs {
         seen
     }
 
-    /// Stores a checkpoint that another machine of the same party has verified, if it is later than the known one.
-    ///
-    /// # Errors
-    /// As [`KnownLogs::last`].
-    #[doc(hidden)]
-    pub fn adopt(&self, node: &PublicKey, note: &SignedCheckpoint) -> Result<(), KnownLogsError> {
-        let order = |it: &SignedCheckpoint| {
-            let Checkpoint { origin, size, .. } = it.untrusted();
-            (parse_log_origin(origin).map(|(_, number)| number), *size)
-        };
-        if self.last(node)?.is_none_or(|last| order(&last) < order(note)) {
-            let _or_stored_meanwhile = self.store(node, note)?;
-        }
-        Ok(())
-    }
-
     /// Stores a verified checkpoint, and returns whether it is newer than the stored one.
     fn store(
         &self,
@@ -330,6 +302,36 @@ impl KnownLogs {
         self.broken.lock().unwrap_or_else(PoisonError::into_inner).insert(*node, found);
         self.inconsistency.send_replace(Some(Arc::clone(&broken)));
         LogSeen::Broken(broken)
+    }
+}
+
+#[doc(hidden)]
+impl KnownLogs {
+    /// Returns every persona's last checkpoint of each log of `node`, with its file. Use them only for checks that
+    /// send nothing to the node.
+    ///
+    /// # Errors
+    /// As [`KnownLogs::last`].
+    pub fn all_in_home(
+        home: &Home,
+        node: &PublicKey,
+    ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
+        files_of(home, node)
+    }
+
+    /// Stores a checkpoint that another machine of the same party has verified, if it is later than the known one.
+    ///
+    /// # Errors
+    /// As [`KnownLogs::last`].
+    pub fn adopt(&self, node: &PublicKey, note: &SignedCheckpoint) -> Result<(), KnownLogsError> {
+        let order = |it: &SignedCheckpoint| {
+            let Checkpoint { origin, size, .. } = it.untrusted();
+            (parse_log_origin(origin).map(|(_, number)| number), *size)
+        };
+        if self.last(node)?.is_none_or(|last| order(&last) < order(note)) {
+            let _or_stored_meanwhile = self.store(node, note)?;
+        }
+        Ok(())
     }
 }
 

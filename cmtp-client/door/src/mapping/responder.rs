@@ -41,9 +41,11 @@ impl Responder {
     pub const fn is_grpc(&self) -> bool {
         self.is_grpc
     }
+}
 
+#[doc(hidden)]
+impl Responder {
     /// Logs an error of the door or the node, and returns the response to send.
-    #[doc(hidden)]
     pub fn respond(&self, errors: &ErrorLog, result: Result<Response, Problem>) -> Response {
         let response = result.unwrap_or_else(|problem| {
             let mut response = problem.into_response();

@@ -56,35 +56,6 @@ impl<'a> HttpConnection<'a> {
         Self::logging_to(gateway.as_ref(), router)
     }
 
-    /// Like [`HttpConnection::new`], for a listener with several gateways.
-    #[doc(hidden)]
-    pub fn logging_to(errors: &'a ErrorLog, router: Router) -> Self {
-        Self {
-            errors,
-            router,
-            stop: CancellationToken::new(),
-            is_unix_socket: false,
-            idle_timeout: IDLE_TIMEOUT,
-            address: None,
-            invalid: None,
-        }
-    }
-
-    /// Names the client's `address` in the log. If a request is too malformed to reach the router,
-    /// `invalid` gets the status of the response.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_client(self, address: IpAddr, invalid: oneshot::Sender<StatusCode>) -> Self {
-        Self { address: Some(address), invalid: Some(invalid), ..self }
-    }
-
-    /// Closes the connection after this time without a request. `None` is the default, 75 seconds.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_idle_timeout(self, time: Option<Duration>) -> Self {
-        Self { idle_timeout: time.unwrap_or(IDLE_TIMEOUT), ..self }
-    }
-
     /// Accepts a path as the authority of an HTTP/2 request, as gRPC clients send it on a Unix socket.
     #[must_use]
     pub fn on_unix_socket(self) -> Self {
@@ -214,6 +185,35 @@ impl<'a> HttpConnection<'a> {
             Some(address) => format!("connection from {address}: {message}"),
             None => message.to_owned(),
         });
+    }
+}
+
+#[doc(hidden)]
+impl<'a> HttpConnection<'a> {
+    /// Like [`HttpConnection::new`], for a listener with several gateways.
+    pub fn logging_to(errors: &'a ErrorLog, router: Router) -> Self {
+        Self {
+            errors,
+            router,
+            stop: CancellationToken::new(),
+            is_unix_socket: false,
+            idle_timeout: IDLE_TIMEOUT,
+            address: None,
+            invalid: None,
+        }
+    }
+
+    /// Names the client's `address` in the log. If a request is too malformed to reach the router,
+    /// `invalid` gets the status of the response.
+    #[must_use]
+    pub fn with_client(self, address: IpAddr, invalid: oneshot::Sender<StatusCode>) -> Self {
+        Self { address: Some(address), invalid: Some(invalid), ..self }
+    }
+
+    /// Closes the connection after this time without a request. `None` is the default, 75 seconds.
+    #[must_use]
+    pub fn with_idle_timeout(self, time: Option<Duration>) -> Self {
+        Self { idle_timeout: time.unwrap_or(IDLE_TIMEOUT), ..self }
     }
 }
 

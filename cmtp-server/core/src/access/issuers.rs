@@ -73,48 +73,6 @@ impl Issuers {
         Self::default().reopen(config)
     }
 
-    /// Loads the issuers of a new configuration. One whose name and key source are unchanged keeps its
-    /// keys until they have been fetched again.
-    ///
-    /// # Errors
-    /// As [`Issuers::open`].
-    pub fn reopen(&self, config: &Config) -> Result<Self, IssuerOpenError> {
-        let open = |settings: &IssuerSettings| {
-            let is_same = |previous: &&Issuer| {
-                previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
-            };
-            let source = match self.oidc.iter().find(is_same) {
-                Some(previous) => {
-                    previous.source.fetch_now();
-                    Arc::clone(&previous.source)
-                }
-                None => Arc::new(
-                    Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
-                        .map_err(|source| IssuerOpenError {
-                            name: settings.name.clone(),
-                            source,
-                        })?,
-                ),
-            };
-            let device = config.device_flows.get(&settings.name).map(|scopes| DeviceFlow {
-                iss: settings.iss.clone(),
-                client: settings.audience.clone(),
-                scope: scopes.join(" "),
-                bound: settings.bind == Binding::Nonce,
-            });
-            let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
-            Ok(Issuer { settings: settings.clone(), options, source, device })
-        };
-        let irma = config.irma.iter().map(|settings| {
-            Irma::open(settings)
-                .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })
-        });
-        Ok(Self {
-            irma: irma.collect::<Result<_, _>>()?,
-            oidc: config.issuers.iter().map(open).collect::<Result<_, _>>()?,
-        })
-    }
-
     /// Returns the names of the OpenID Connect providers, in configuration order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.oidc.iter().map(|issuer| issuer.settings.name.as_str())
@@ -217,34 +175,6 @@ impl Issuers {
             })
     }
 
-    /// Returns an operator warning for each issuer whose keys currently can't be loaded.
-    pub fn troubles(&self) -> Vec<String> {
-        let trouble = |issuer: &Issuer| {
-            let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
-            let consequence = match issuer.source.keys() {
-                Some(_keys) => "the previous keys stay in use",
-                None => "logins with its tokens will fail",
-            };
-            Some(format!("issuer {name:?}: {trouble}; {consequence}"))
-        };
-        self.oidc.iter().filter_map(trouble).collect()
-    }
-
-    /// Returns the number of completed key set fetches, across all issuers.
-    pub fn fetch_count(&self) -> u64 {
-        self.oidc.iter().map(|issuer| issuer.source.fetch_count()).sum()
-    }
-
-    /// Waits for the fetches that rejected tokens triggered.
-    ///
-    /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
-    /// is worth verifying again.
-    pub async fn wait_for_fetches_since(&self, since: u64) -> bool {
-        futures::future::join_all(self.oidc.iter().map(|issuer| issuer.source.wait_for_fetch()))
-            .await;
-        self.fetch_count() > since
-    }
-
     /// Without `login`, no IRMA result is accepted.
     fn verify_tokens<'a>(
         &self,
@@ -288,6 +218,79 @@ impl Issuers {
             }
             refusal.error
         })
+    }
+}
+
+#[doc(hidden)]
+impl Issuers {
+    /// Loads the issuers of a new configuration. One whose name and key source are unchanged keeps its
+    /// keys until they have been fetched again.
+    ///
+    /// # Errors
+    /// As [`Issuers::open`].
+    pub fn reopen(&self, config: &Config) -> Result<Self, IssuerOpenError> {
+        let open = |settings: &IssuerSettings| {
+            let is_same = |previous: &&Issuer| {
+                previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
+            };
+            let source = match self.oidc.iter().find(is_same) {
+                Some(previous) => {
+                    previous.source.fetch_now();
+                    Arc::clone(&previous.source)
+                }
+                None => Arc::new(
+                    Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
+                        .map_err(|source| IssuerOpenError {
+                            name: settings.name.clone(),
+                            source,
+                        })?,
+                ),
+            };
+            let device = config.device_flows.get(&settings.name).map(|scopes| DeviceFlow {
+                iss: settings.iss.clone(),
+                client: settings.audience.clone(),
+                scope: scopes.join(" "),
+                bound: settings.bind == Binding::Nonce,
+            });
+            let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
+            Ok(Issuer { settings: settings.clone(), options, source, device })
+        };
+        let irma = config.irma.iter().map(|settings| {
+            Irma::open(settings)
+                .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })
+        });
+        Ok(Self {
+            irma: irma.collect::<Result<_, _>>()?,
+            oidc: config.issuers.iter().map(open).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Returns an operator warning for each issuer whose keys currently can't be loaded.
+    pub fn troubles(&self) -> Vec<String> {
+        let trouble = |issuer: &Issuer| {
+            let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
+            let consequence = match issuer.source.keys() {
+                Some(_keys) => "the previous keys stay in use",
+                None => "logins with its tokens will fail",
+            };
+            Some(format!("issuer {name:?}: {trouble}; {consequence}"))
+        };
+        self.oidc.iter().filter_map(trouble).collect()
+    }
+
+    /// Returns the number of completed key set fetches, across all issuers.
+    pub fn fetch_count(&self) -> u64 {
+        self.oidc.iter().map(|issuer| issuer.source.fetch_count()).sum()
+    }
+
+    /// Waits for the fetches that rejected tokens triggered.
+    ///
+    /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
+    /// is worth verifying again.
+    pub async fn wait_for_fetches_since(&self, since: u64) -> bool {
+        futures::future::join_all(self.oidc.iter().map(|issuer| issuer.source.wait_for_fetch()))
+            .await;
+        self.fetch_count() > since
     }
 }
 

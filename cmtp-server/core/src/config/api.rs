@@ -141,6 +141,7 @@ impl IdempotencyKey {
     }
 }
 
+#[doc(hidden)]
 impl HttpRoute {
     /// Returns whether the route takes WebSockets, if the node takes duplex calls.
     pub(crate) fn takes_websockets(&self) -> bool {
@@ -447,33 +448,9 @@ impl Config {
         }
     }
 
-    /// Withholds the requests and the responses at `paths` of the APIs from [`Config::add_api`], as
-    /// `cmtpd serve --withhold` does.
-    ///
-    /// # Errors
-    /// [`ConfigError`] if a path is invalid.
-    #[doc(hidden)]
-    pub fn withhold_at_added_apis(&mut self, paths: &[String]) -> Result<(), ConfigError> {
-        for route in self.routes.iter_mut().filter(|it| api_of(it).is_some_and(|api| api.is_added))
-        {
-            let mut entry = route.to_entry();
-            (entry.withhold_request, entry.withhold_response) =
-                (Some(paths.to_vec()), Some(paths.to_vec()));
-            *route = RouteConfig::from_entry(entry)?;
-            route.to.api_mut().into_iter().for_each(|api| api.is_added = true);
-        }
-        Ok(())
-    }
-
     /// Returns the APIs of the HTTPS listener that check their own credentials.
     pub fn apis_with_own_credentials(&self) -> Vec<&ApiName> {
         self.public_apis().filter(|api| api.checks_credentials).map(|api| &api.name).collect()
-    }
-
-    /// Returns the key `headers` of an API's route.
-    pub fn trusted_headers(&self, name: &ApiName) -> Vec<String> {
-        let route = self.routes.iter().find(|it| it.api() == Some(name));
-        route.map(RouteConfig::lower_case_headers).unwrap_or_default()
     }
 
     /// Returns whether the API of `target` has a route that only other APIs precede, so that no part of
@@ -481,12 +458,6 @@ impl Config {
     pub(crate) fn serves_whole_api(&self, target: &Fqmn) -> bool {
         let name = ApiName::in_target(target.target());
         self.routes.iter().map_while(api_of).any(|api| Some(api.name.as_str()) == name)
-    }
-
-    /// Returns the APIs whose writers may open WebSockets.
-    pub fn websocket_apis(&self) -> Vec<ApiName> {
-        let apis = self.routes.iter().filter_map(http_api_of);
-        apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
     }
 
     /// Rejects a `[[route.limit]]` table that no user can match.
@@ -515,6 +486,38 @@ impl Config {
         }
         self.routes.push(route);
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    /// Withholds the requests and the responses at `paths` of the APIs from [`Config::add_api`], as
+    /// `cmtpd serve --withhold` does.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if a path is invalid.
+    pub fn withhold_at_added_apis(&mut self, paths: &[String]) -> Result<(), ConfigError> {
+        for route in self.routes.iter_mut().filter(|it| api_of(it).is_some_and(|api| api.is_added))
+        {
+            let mut entry = route.to_entry();
+            (entry.withhold_request, entry.withhold_response) =
+                (Some(paths.to_vec()), Some(paths.to_vec()));
+            *route = RouteConfig::from_entry(entry)?;
+            route.to.api_mut().into_iter().for_each(|api| api.is_added = true);
+        }
+        Ok(())
+    }
+
+    /// Returns the key `headers` of an API's route.
+    pub fn trusted_headers(&self, name: &ApiName) -> Vec<String> {
+        let route = self.routes.iter().find(|it| it.api() == Some(name));
+        route.map(RouteConfig::lower_case_headers).unwrap_or_default()
+    }
+
+    /// Returns the APIs whose writers may open WebSockets.
+    pub fn websocket_apis(&self) -> Vec<ApiName> {
+        let apis = self.routes.iter().filter_map(http_api_of);
+        apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
     }
 
     /// Returns the APIs from [`Config::add_api`] that every caller on this machine can also reach

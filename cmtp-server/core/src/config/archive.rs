@@ -51,6 +51,7 @@ pub(super) struct FleetTable {
     api_keys: Option<PathBuf>,
 }
 
+#[doc(hidden)]
 impl ArchiveSettings {
     /// Returns the settings for these places, with the default interval.
     pub const fn new(url: BucketUrl, keys: Option<BucketUrl>) -> Self {
@@ -58,9 +59,9 @@ impl ArchiveSettings {
     }
 }
 
+#[doc(hidden)]
 impl Config {
     /// Returns the file with the keys of `api`, on a node that is no member of a cluster.
-    #[doc(hidden)]
     pub fn api_key_file(&self, api: &ApiName) -> ApiKeyFile {
         match self.fleet.as_ref().and_then(|fleet| fleet.api_keys.as_ref()) {
             Some(directory) => ApiKeyFile::new(directory.join(format!("{api}.json"))),

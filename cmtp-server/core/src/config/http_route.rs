@@ -25,13 +25,18 @@ pub struct HttpRoute {
     /// The URLs of the other upstreams.
     pub other_upstreams: Vec<String>,
     /// The servers of `to`, followed by those of each of the API's prefixes. Each list has at least one.
+    #[doc(hidden)]
     pub services: Vec<Vec<HttpServer>>,
+    #[doc(hidden)]
     pub upstreams: UpstreamSettings,
     /// The settings of an API route, or `None` for a target route.
+    #[doc(hidden)]
     pub api: Option<ApiSettings>,
     /// The path part of the URL, to which a target's elements or an API's paths are appended.
+    #[doc(hidden)]
     pub path: String,
     /// Whether this is a target route that gives each write the header `idempotency-key`.
+    #[doc(hidden)]
     pub adds_key: bool,
     /// The methods that the route accepts. Empty for an API route that accepts all.
     pub methods: Vec<String>,
@@ -124,21 +129,6 @@ impl HttpRoute {
         Ok(route)
     }
 
-    /// Returns the transport security that the evidence records for this route.
-    pub fn bus_auth(&self) -> BusAuth {
-        self.servers().next().map_or(BusAuth::PLAIN, HttpServer::bus_auth)
-    }
-
-    /// Returns every server that some request may reach.
-    pub fn servers(&self) -> impl Iterator<Item = &HttpServer> {
-        self.services.iter().flatten()
-    }
-
-    /// Returns the name of the API, if this is an API route.
-    pub fn api(&self) -> Option<&ApiName> {
-        self.api.as_ref().map(|api| &api.name)
-    }
-
     /// Checks that the route's secrets and certificates are readable and valid.
     ///
     /// # Errors
@@ -146,16 +136,6 @@ impl HttpRoute {
     pub fn check_files(&self) -> Result<(), HttpRouteError> {
         self.upstreams.tls.read()?;
         self.secrets().map(|_secrets| ())
-    }
-
-    pub fn secrets(&self) -> Result<HttpSecrets, HttpRouteError> {
-        let secret = self.secret.as_deref().map(read_secret).transpose()?;
-        if let (Some(path), Some(true)) = (&self.secret, secret.as_ref().map(|it| it.len() < 32)) {
-            return Err(HttpRouteError::Short { path: path.clone() });
-        }
-        let read = |(name, path): (&String, &PathBuf)| Ok((name.clone(), read_secret(path)?));
-        let send = self.send.iter().map(read).collect::<Result<_, HttpRouteError>>()?;
-        Ok(HttpSecrets { secret, send })
     }
 
     /// The paths of the files that the route reads.
@@ -179,6 +159,34 @@ impl HttpRoute {
         entry.secret = self.secret.as_ref().map(in_file);
         let send = self.send.iter().map(|(name, file)| (name.clone(), in_file(file)));
         entry.send = (!self.send.is_empty()).then(|| send.collect());
+    }
+}
+
+#[doc(hidden)]
+impl HttpRoute {
+    /// Returns the transport security that the evidence records for this route.
+    pub fn bus_auth(&self) -> BusAuth {
+        self.servers().next().map_or(BusAuth::PLAIN, HttpServer::bus_auth)
+    }
+
+    /// Returns every server that some request may reach.
+    pub fn servers(&self) -> impl Iterator<Item = &HttpServer> {
+        self.services.iter().flatten()
+    }
+
+    /// Returns the name of the API, if this is an API route.
+    pub fn api(&self) -> Option<&ApiName> {
+        self.api.as_ref().map(|api| &api.name)
+    }
+
+    pub fn secrets(&self) -> Result<HttpSecrets, HttpRouteError> {
+        let secret = self.secret.as_deref().map(read_secret).transpose()?;
+        if let (Some(path), Some(true)) = (&self.secret, secret.as_ref().map(|it| it.len() < 32)) {
+            return Err(HttpRouteError::Short { path: path.clone() });
+        }
+        let read = |(name, path): (&String, &PathBuf)| Ok((name.clone(), read_secret(path)?));
+        let send = self.send.iter().map(read).collect::<Result<_, HttpRouteError>>()?;
+        Ok(HttpSecrets { secret, send })
     }
 }
 

@@ -75,10 +75,6 @@ impl HttpsSettings {
     /// The longest stop delay.
     pub const STOP_DELAY_MAX: Duration = Duration::from_secs(600);
 
-    pub fn stop_delay(&self) -> Duration {
-        Duration::from_millis(self.stop_delay_ms.unwrap_or(0))
-    }
-
     fn check_balancers(&self) -> Result<(), ConfigError> {
         if self.proxy_protocol && self.proxies.is_empty() {
             return Err(invalid(
@@ -117,6 +113,13 @@ impl HttpsSettings {
             )));
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl HttpsSettings {
+    pub fn stop_delay(&self) -> Duration {
+        Duration::from_millis(self.stop_delay_ms.unwrap_or(0))
     }
 
     /// Returns the directory URL of the certificate authority.
@@ -186,17 +189,6 @@ impl Config {
         self.public_apis().next().is_some()
     }
 
-    /// Returns the APIs that have a host name.
-    pub fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
-        self.routes.iter().filter_map(api_of).filter(|api| !api.public.is_empty())
-    }
-
-    /// Returns the host names of all APIs, and that of the console.
-    pub fn public_hosts(&self) -> impl Iterator<Item = &str> {
-        let of_apis = self.public_apis().flat_map(|api| &api.public).map(String::as_str);
-        of_apis.chain(self.console.as_ref().and_then(ConsoleSettings::host))
-    }
-
     pub(super) fn check_https(&self) -> Result<(), ConfigError> {
         let mut hosts: Vec<_> = self.public_hosts().collect();
         hosts.sort_unstable();
@@ -257,6 +249,20 @@ impl Config {
             )));
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    /// Returns the APIs that have a host name.
+    pub fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
+        self.routes.iter().filter_map(api_of).filter(|api| !api.public.is_empty())
+    }
+
+    /// Returns the host names of all APIs, and that of the console.
+    pub fn public_hosts(&self) -> impl Iterator<Item = &str> {
+        let of_apis = self.public_apis().flat_map(|api| &api.public).map(String::as_str);
+        of_apis.chain(self.console.as_ref().and_then(ConsoleSettings::host))
     }
 }
 

@@ -294,9 +294,9 @@ impl IssuerTable {
     }
 }
 
+#[doc(hidden)]
 impl Config {
     /// Returns the form of the users' IDs at each OpenID Connect provider, as `NAME/CLAIM ISS`.
-    #[doc(hidden)]
     pub fn user_ids(&self) -> Vec<String> {
         let forms = self.issuers.iter().map(|it| {
             let options = self.issuer_options.get(&it.name);
@@ -320,7 +320,6 @@ impl Config {
     ///
     /// # Errors
     /// A provider has another form, and its table does not confirm that the removals cover it.
-    #[doc(hidden)]
     pub fn check_user_ids(&self, previous: &[String]) -> Result<(), ConfigError> {
         for (settings, form) in self.issuers.iter().zip(self.user_ids()) {
             let ids = &form[..form.len() - settings.iss.len() - 1];

@@ -73,37 +73,10 @@ pub struct SharedEndpoint {
 }
 
 impl Config {
-    /// [MCP-24] Returns the endpoints of the other MCP routes at the servers of `own`.
-    pub fn endpoints_behind(&self, own: &HttpRoute) -> Vec<SharedEndpoint> {
-        let mut all = Vec::new();
-        for (http, api) in self.routes.iter().filter_map(http_api_of) {
-            let Some(path) = full_endpoint(http).filter(|_| own.api() != Some(&api.name)) else {
-                continue;
-            };
-            let path = path.trim_end_matches('/').to_ascii_lowercase();
-            let is_shared = |it: &HttpServer| http.services[0].iter().any(|its| is_same(it, its));
-            for (index, servers) in own.services.iter().enumerate() {
-                if servers.iter().any(is_shared) {
-                    let prefix = index.checked_sub(1);
-                    all.push(SharedEndpoint { api: api.name.clone(), path: path.clone(), prefix });
-                }
-            }
-        }
-        all
-    }
-
     /// Returns the name and the endpoint of each API that has `mcp`.
     pub fn mcp_endpoints(&self) -> Vec<(&ApiName, &McpEndpoint)> {
         let apis = self.routes.iter().filter_map(http_api_of);
         apis.filter_map(|(_, api)| Some((&api.name, api.mcp.as_ref()?))).collect()
-    }
-
-    /// Returns whether the route of `api` lists `path`, or a path below it, under `paths`.
-    #[doc(hidden)]
-    pub fn lists_path(&self, api: &ApiName, path: &str) -> bool {
-        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, it)| it);
-        let mut prefixes = apis.filter(|it| it.name == *api).flat_map(|it| &it.prefixes);
-        prefixes.any(|it| it.has(path) || path_is_within(&it.path, path))
     }
 
     /// Returns a remark for each route by which callers reach the server of an MCP route, and for each
@@ -138,6 +111,35 @@ impl Config {
             ));
         }
         remarks
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    /// [MCP-24] Returns the endpoints of the other MCP routes at the servers of `own`.
+    pub fn endpoints_behind(&self, own: &HttpRoute) -> Vec<SharedEndpoint> {
+        let mut all = Vec::new();
+        for (http, api) in self.routes.iter().filter_map(http_api_of) {
+            let Some(path) = full_endpoint(http).filter(|_| own.api() != Some(&api.name)) else {
+                continue;
+            };
+            let path = path.trim_end_matches('/').to_ascii_lowercase();
+            let is_shared = |it: &HttpServer| http.services[0].iter().any(|its| is_same(it, its));
+            for (index, servers) in own.services.iter().enumerate() {
+                if servers.iter().any(is_shared) {
+                    let prefix = index.checked_sub(1);
+                    all.push(SharedEndpoint { api: api.name.clone(), path: path.clone(), prefix });
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns whether the route of `api` lists `path`, or a path below it, under `paths`.
+    pub fn lists_path(&self, api: &ApiName, path: &str) -> bool {
+        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, it)| it);
+        let mut prefixes = apis.filter(|it| it.name == *api).flat_map(|it| &it.prefixes);
+        prefixes.any(|it| it.has(path) || path_is_within(&it.path, path))
     }
 
     /// [DOR-10] Returns whether `api` has an MCP route that would share the issuer's audience with another route.

@@ -83,6 +83,7 @@ impl NamedSubjects {
     }
 }
 
+#[doc(hidden)]
 impl Config {
     /// [NAT-42] Returns the subjects that `route` could reach, and that another route names more narrowly.
     pub(crate) fn subjects_of_others(&self, route: &RouteConfig) -> Vec<NamedSubjects> {

@@ -18,6 +18,7 @@ pub struct RetentionSettings {
     pub versions: Option<u64>,
 }
 
+#[doc(hidden)]
 impl RetentionSettings {
     /// [RET-2] A younger request may still be retried.
     pub const AGE_MIN: Duration = Duration::from_secs(2 * limits::ID_WINDOW);

@@ -213,15 +213,6 @@ impl RouteConfig {
         self.headers.iter().map(|name| name.to_ascii_lowercase()).collect()
     }
 
-    /// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
-    pub fn subject(&self) -> Option<&str> {
-        match self.service() {
-            Destination::Nats(subject) => subject.as_deref(),
-            Destination::PlainNats(nats) => nats.subject.as_deref(),
-            _ => None,
-        }
-    }
-
     pub(super) fn to_entry(&self) -> RouteEntry {
         let is_layered = !self.actors.is_empty();
 
@@ -244,6 +235,18 @@ impl RouteConfig {
             _ => {}
         }
         entry
+    }
+}
+
+#[doc(hidden)]
+impl RouteConfig {
+    /// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
+    pub fn subject(&self) -> Option<&str> {
+        match self.service() {
+            Destination::Nats(subject) => subject.as_deref(),
+            Destination::PlainNats(nats) => nats.subject.as_deref(),
+            _ => None,
+        }
     }
 }
 

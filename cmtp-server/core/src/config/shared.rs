@@ -4,6 +4,7 @@ use cmtp_spec::JournalMode;
 
 use crate::config::{ApiKeysByApi, Config, ConfigError};
 
+#[doc(hidden)]
 impl Config {
     /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
     /// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,

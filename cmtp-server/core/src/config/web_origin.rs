@@ -10,6 +10,7 @@ use url::Url;
 #[serde(try_from = "String")]
 pub struct WebOrigin(String);
 
+#[doc(hidden)]
 impl WebOrigin {
     pub const ANY: &'static str = "*";
 

@@ -135,6 +135,7 @@ impl WithheldPaths {
     }
 }
 
+#[doc(hidden)]
 impl Config {
     /// Adds the paths that `other` withholds at an API of the same name.
     pub(super) fn withhold_like(&mut self, other: &Self) {

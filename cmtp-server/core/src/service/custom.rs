@@ -25,8 +25,24 @@ use crate::service::Service;
 /// assert!(services.has("length") && services.has("echo") && !services.has("width"));
 /// ```
 #[derive(Clone, Default)]
-pub struct Services(pub BTreeMap<String, Arc<dyn Service>>);
+pub struct Services(#[doc(hidden)] pub BTreeMap<String, Arc<dyn Service>>);
 
+impl Services {
+    /// Adds a service. If it has the name of a built-in service, such as `echo`, it replaces that
+    /// service in configured routes.
+    #[must_use]
+    pub fn with(mut self, name: impl Into<String>, service: impl Service + 'static) -> Self {
+        self.0.insert(name.into(), Arc::new(service));
+        self
+    }
+
+    /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name) || Self::BUILT_IN.contains(&name)
+    }
+}
+
+#[doc(hidden)]
 impl Services {
     /// The names that every node has a service for.
     pub const BUILT_IN: [&str; 11] = [
@@ -42,19 +58,6 @@ impl Services {
         "channels",
         "assembly",
     ];
-
-    /// Adds a service. If it has the name of a built-in service, such as `echo`, it replaces that
-    /// service in configured routes.
-    #[must_use]
-    pub fn with(mut self, name: impl Into<String>, service: impl Service + 'static) -> Self {
-        self.0.insert(name.into(), Arc::new(service));
-        self
-    }
-
-    /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
-    pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name) || Self::BUILT_IN.contains(&name)
-    }
 
     /// Returns all names as a comma-separated list, for error messages.
     pub fn names(&self) -> String {

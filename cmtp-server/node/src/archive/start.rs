@@ -16,13 +16,13 @@ use crate::own_thread::on_own_thread;
 use crate::upload::UploadError;
 use crate::{Node, NodeError};
 
+#[doc(hidden)]
 impl Node {
     /// Fails if a single node would start for the first time beside the archive of another. It creates
     /// nothing, and if it `is_patient`, waits until the storage responds.
     ///
     /// # Errors
     /// [`NodeError::OtherIdentity`], or the `AWS_` variables are invalid.
-    #[doc(hidden)]
     pub async fn check_identity(config: &Config, is_patient: bool) -> Result<(), NodeError> {
         let is_new = ![JOURNAL, RESTORING].iter().any(|it| config.data.join(it).exists());
         let Some(settings) = config.archive.as_ref().filter(|_| is_new && config.fleet.is_none())
@@ -55,7 +55,6 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] names the cause.
-    #[doc(hidden)]
     pub async fn compare_with_archive(&self) -> Result<(), NodeError> {
         let Some(archiving) = self.archiving.as_ref().filter(|it| it.fleet.is_none()) else {
             return Ok(());

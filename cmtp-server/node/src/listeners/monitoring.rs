@@ -78,20 +78,11 @@ impl Http {
         Self::bind_pages(node, listen).await
     }
 
-    pub async fn bind_pages(node: Arc<dyn Pages>, listen: SocketAddr) -> io::Result<Self> {
-        Ok(Self { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
-    }
-
     /// Allows these `Host` names for `/healthz` and `/metrics` on a loopback address, for use with
     /// a reverse proxy.
     #[must_use]
     pub fn with_hosts(self, hosts: &[String]) -> Self {
         Self { hosts: hosts.into(), ..self }
-    }
-
-    /// Replaces the content of the endpoints with one that is built on it.
-    pub fn map_pages(self, map: impl FnOnce(Arc<dyn Pages>) -> Arc<dyn Pages>) -> Self {
-        Self { node: map(self.node), ..self }
     }
 
     /// Returns the bound address.
@@ -124,6 +115,18 @@ impl Http {
         }
         let pages = own.route(JWK_SET, get(jwk_set)).with_state(self.node);
         Ok(serve(self.listener, pages, Bounds::default()).await)
+    }
+}
+
+#[doc(hidden)]
+impl Http {
+    pub async fn bind_pages(node: Arc<dyn Pages>, listen: SocketAddr) -> io::Result<Self> {
+        Ok(Self { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
+    }
+
+    /// Replaces the content of the endpoints with one that is built on it.
+    pub fn map_pages(self, map: impl FnOnce(Arc<dyn Pages>) -> Arc<dyn Pages>) -> Self {
+        Self { node: map(self.node), ..self }
     }
 }
 

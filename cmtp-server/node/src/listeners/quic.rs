@@ -222,7 +222,10 @@ impl Listener {
         self.close_now();
         self.endpoint.wait_idle().await;
     }
+}
 
+#[doc(hidden)]
+impl Listener {
     /// Closes all connections, without waiting.
     pub fn close_now(&self) {
         self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node is stopping");

@@ -106,15 +106,6 @@ impl ClusterStatus {
         self.members.iter().filter(|member| member.role != MemberRole::Learner)
     }
 
-    /// [CLU-31] Checks that the team and the settings may change. A sole member raises the level before it adds
-    /// another.
-    pub fn check_level(&self) -> Result<(), NeedsUpgrade> {
-        if self.level < CHANGES_LEVEL && self.members.len() > 1 {
-            return Err(NeedsUpgrade { level: self.level });
-        }
-        Ok(())
-    }
-
     /// Returns the number of voters that respond and can store entries.
     pub fn working_voters(&self) -> usize {
         self.voters().filter(|it| it.is_working()).count()
@@ -179,6 +170,18 @@ impl ClusterStatus {
             .filter_map(|member| Some(member.warning(&self.problem(member)?)))
             .collect()
     }
+}
+
+#[doc(hidden)]
+impl ClusterStatus {
+    /// [CLU-31] Checks that the team and the settings may change. A sole member raises the level before it adds
+    /// another.
+    pub fn check_level(&self) -> Result<(), NeedsUpgrade> {
+        if self.level < CHANGES_LEVEL && self.members.len() > 1 {
+            return Err(NeedsUpgrade { level: self.level });
+        }
+        Ok(())
+    }
 
     /// Returns the members that have not completed the erasure in entry `note`. Returns `None` while
     /// one of them is reachable and worth waiting for, unless the caller `is_late`.
@@ -227,6 +230,7 @@ impl ClusterStatus {
     }
 }
 
+#[doc(hidden)]
 impl MemberStatus {
     /// Returns `problem` as a sentence about this member.
     pub fn warning(&self, problem: &MemberProblem) -> String {

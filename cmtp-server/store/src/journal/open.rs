@@ -182,6 +182,7 @@ pub enum JournalOpenError {
     },
 }
 
+#[doc(hidden)]
 impl JournalOpenError {
     /// Returns the error for `damage` in the journal in `dir`.
     pub fn of_damage(dir: &Path, damage: DamagedFile) -> Self {

@@ -29,9 +29,9 @@ impl Encrypted {
     }
 }
 
+#[doc(hidden)]
 impl RootKey {
     /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
-    #[doc(hidden)]
     pub fn open_box(&self, boxed: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.seed(), &self.public(), binding::MASKED_INFO.as_bytes(), boxed)
     }

@@ -14,7 +14,10 @@ impl NodeKeys {
     pub fn fleet_in(data: &Path) -> Option<Pin> {
         Certificate::of(&OnlineKeys::load(data).ok()??.list).map(|it| Pin::Fleet(it.fleet))
     }
+}
 
+#[doc(hidden)]
+impl NodeKeys {
     /// [FLT-1] Signs the next key list with `certificate`, and stores the secret of the fleet's links.
     pub fn join_fleet(
         data: &Path,

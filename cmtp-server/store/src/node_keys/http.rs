@@ -25,6 +25,20 @@ impl NodeKeys {
 }
 
 impl HttpKey {
+    fn public(&self) -> String {
+        BASE64URL_NOPAD.encode(self.pair.public_key().as_ref())
+    }
+
+    /// Returns the JWK Set (RFC 7517) that services verify signatures with.
+    pub fn jwk_set(&self) -> Value {
+        json!({"keys": [{
+            "kty": "OKP", "crv": "Ed25519", "x": self.public(), "kid": self.id, "use": "sig", "alg": "EdDSA",
+        }]})
+    }
+}
+
+#[doc(hidden)]
+impl HttpKey {
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, SignatureError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed)
             .map_err(|_rejected| SignatureError::Mismatch)?;
@@ -35,10 +49,6 @@ impl HttpKey {
         Ok(key)
     }
 
-    fn public(&self) -> String {
-        BASE64URL_NOPAD.encode(self.pair.public_key().as_ref())
-    }
-
     /// Returns the key id, by which a service finds the key in the JWK Set.
     pub fn id(&self) -> &str {
         &self.id
@@ -46,13 +56,6 @@ impl HttpKey {
 
     pub fn sign(&self, text: &[u8]) -> Vec<u8> {
         self.pair.sign(text).as_ref().to_vec()
-    }
-
-    /// Returns the JWK Set (RFC 7517) that services verify signatures with.
-    pub fn jwk_set(&self) -> Value {
-        json!({"keys": [{
-            "kty": "OKP", "crv": "Ed25519", "x": self.public(), "kid": self.id, "use": "sig", "alg": "EdDSA",
-        }]})
     }
 }
 

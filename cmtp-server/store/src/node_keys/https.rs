@@ -5,6 +5,7 @@ use cmtp_codec::SignatureError;
 
 use crate::node_keys::{NodeKeys, NodeKeysError};
 
+#[doc(hidden)]
 impl NodeKeys {
     /// [DOR-21] Returns the identity with which the listener signs its users' requests.
     pub fn listener_identity(&self) -> Result<Identity, NodeKeysError> {

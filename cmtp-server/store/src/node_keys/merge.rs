@@ -8,6 +8,7 @@ use crate::node_keys::NodeKeys;
 use crate::node_keys::error::{NodeKeysError, RotateError};
 use crate::node_keys::rotate::{Rotation, Succession, next};
 
+#[doc(hidden)]
 impl NodeKeys {
     /// [NKY-18] Returns keys whose list has the layer keys and marks of both these and `others`,
     /// without storing them. `lists` are further lists, whose secrets are lost. `succession.log` is marked if `others` declare another theft.

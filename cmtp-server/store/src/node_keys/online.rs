@@ -202,6 +202,7 @@ impl OnlineKeys {
     }
 }
 
+#[doc(hidden)]
 impl NodeKeys {
     /// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
     pub fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {

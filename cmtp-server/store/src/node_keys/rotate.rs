@@ -47,6 +47,7 @@ pub struct Succession<'a> {
     pub number_min: u64,
 }
 
+#[doc(hidden)]
 impl NodeKeys {
     /// Returns the keys that follow these, without storing them.
     pub fn rotated(&self, succession: &Succession<'_>) -> Result<Self, RotateError> {

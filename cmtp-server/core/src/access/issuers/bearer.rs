@@ -62,6 +62,7 @@ pub enum BearerError {
     Invalid(String),
 }
 
+#[doc(hidden)]
 impl Issuers {
     /// Returns whether there is a provider whose tokens a door accepts.
     pub fn has_bearers(&self) -> bool {

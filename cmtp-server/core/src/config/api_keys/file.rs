@@ -123,7 +123,6 @@ impl ApiKeyFile {
     }
 
     /// Returns whether the node last served these keys without an HTTPS listener, as it does only for the console.
-    #[doc(hidden)]
     pub fn is_local(&self) -> bool {
         self.path.with_extension(Self::LOCAL).exists()
     }

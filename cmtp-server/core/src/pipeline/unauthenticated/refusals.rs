@@ -17,16 +17,19 @@ use crate::access::token::TokenError;
 pub struct Refusals(Mutex<BTreeMap<Reason, u64>>);
 
 impl Refusals {
+    /// Returns the non-zero counts, and resets them.
+    pub fn take(&self) -> Vec<(Reason, u64)> {
+        std::mem::take(&mut *self.0.lock()).into_iter().collect()
+    }
+}
+
+#[doc(hidden)]
+impl Refusals {
     /// Counts one rejection.
     pub fn count(&self, reason: Reason) {
         let mut counts = self.0.lock();
         let count = counts.entry(reason).or_default();
         *count = count.saturating_add(1);
-    }
-
-    /// Returns the non-zero counts, and resets them.
-    pub fn take(&self) -> Vec<(Reason, u64)> {
-        std::mem::take(&mut *self.0.lock()).into_iter().collect()
     }
 }
 

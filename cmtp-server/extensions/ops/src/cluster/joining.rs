@@ -103,12 +103,6 @@ impl Joiner {
         }))
     }
 
-    /// Makes the machine wait with `reason` if it would found a cluster.
-    #[doc(hidden)]
-    pub fn only_join(&mut self, reason: String) {
-        self.only_joins = Some(reason);
-    }
-
     /// Returns a server that responds to every HTTP request with 503 and the reasons for waiting.
     /// `hosts` are as in [`Http::with_hosts`](cmtp_server_node::listeners::monitoring::Http::with_hosts).
     pub fn serve_http(
@@ -215,6 +209,14 @@ impl Joiner {
             Ok(response)
         });
         verified.map_err(|error| format!("{address} rejected the request: {}", printable(&error)))
+    }
+}
+
+#[doc(hidden)]
+impl Joiner {
+    /// Makes the machine wait with `reason` if it would found a cluster.
+    pub fn only_join(&mut self, reason: String) {
+        self.only_joins = Some(reason);
     }
 }
 

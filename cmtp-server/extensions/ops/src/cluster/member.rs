@@ -239,27 +239,6 @@ impl Member {
         Http::bind_pages(self.state.clone(), listen).await
     }
 
-    /// Returns a function that gives the node while this member leads.
-    pub fn leading_node(&self) -> impl Fn() -> Option<Arc<Node>> + Send + Sync + use<> {
-        let leadership = self.state.leadership.subscribe();
-        move || leadership.borrow().as_ref().map(|it| Arc::clone(&it.node))
-    }
-
-    /// Returns a function that gives the configuration with which this member would lead.
-    pub fn shared_config(&self) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
-        let state = Arc::downgrade(&self.state);
-        move || state.upgrade()?.shared_config().ok()
-    }
-
-    /// Makes the member hand over while `check` finds a defect in its certificate for the cluster's
-    /// host names, and another voter has none.
-    pub fn check_certificate_with(
-        &self,
-        check: impl Fn(&[String]) -> Option<String> + Send + Sync + 'static,
-    ) {
-        let _has_listener = self.state.certificate_check.set(Box::new(check));
-    }
-
     /// Lets the cluster serve even if no member has read its archive since they all started.
     ///
     /// An older copy of the cluster then accepts removed API keys, until it reaches the storage.
@@ -310,6 +289,30 @@ impl Member {
         port.close().await;
         standby.replica.close();
         failed
+    }
+}
+
+#[doc(hidden)]
+impl Member {
+    /// Returns a function that gives the node while this member leads.
+    pub fn leading_node(&self) -> impl Fn() -> Option<Arc<Node>> + Send + Sync + use<> {
+        let leadership = self.state.leadership.subscribe();
+        move || leadership.borrow().as_ref().map(|it| Arc::clone(&it.node))
+    }
+
+    /// Returns a function that gives the configuration with which this member would lead.
+    pub fn shared_config(&self) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
+        let state = Arc::downgrade(&self.state);
+        move || state.upgrade()?.shared_config().ok()
+    }
+
+    /// Makes the member hand over while `check` finds a defect in its certificate for the cluster's
+    /// host names, and another voter has none.
+    pub fn check_certificate_with(
+        &self,
+        check: impl Fn(&[String]) -> Option<String> + Send + Sync + 'static,
+    ) {
+        let _has_listener = self.state.certificate_check.set(Box::new(check));
     }
 }
 

@@ -97,7 +97,6 @@ impl FleetKey {
     }
 
     /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
-    #[doc(hidden)]
     pub fn open_box(&self, boxed: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.seed, &self.key.public(), binding::MASKED_INFO.as_bytes(), boxed)
     }
