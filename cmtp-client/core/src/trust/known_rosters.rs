@@ -22,6 +22,7 @@ pub fn read(home: &Home, fleet: &PublicKey) -> io::Result<Option<Verified<Roster
 }
 
 /// [INL-14] Stores `text`, which is that of `roster`, unless the next audit would then miss a finding of FLT-5.
+#[cfg_attr(not(feature = "https"), expect(dead_code, reason = "only `HttpsNode` uses it"))]
 pub(crate) fn advance(home: &Home, roster: &Verified<Roster>, text: &[u8]) -> io::Result<()> {
     if read(home, &roster.fleet)?.is_some_and(|kept| roster.check_follows(&kept).is_err()) {
         return Ok(());
