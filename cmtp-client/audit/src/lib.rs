@@ -151,7 +151,7 @@ impl AuditOptions {
 /// A clone made between two steps continues independently.
 ///
 /// ```no_run
-/// # mod cmtp_client { pub use cmtp_client_core::*; pub use cmtp_client_audit as audit; }
+/// # mod cmtp_client { pub mod audit { pub use cmtp_client_audit::*; } pub use cmtp_codec::PublicKey; }
 /// use cmtp_client::audit::{Audit, AuditOptions};
 ///
 /// # fn run(node: cmtp_client::PublicKey, now: u64) -> Result<(), cmtp_client::audit::AuditError> {

@@ -30,7 +30,7 @@ use crate::message::request::Request;
 /// it was restored from a backup, [`Events::next`] fails with [`EventsError::Diverged`].
 ///
 /// ```no_run
-/// # use cmtp_client_core as cmtp_client;
+/// # mod cmtp_client { pub use {cmtp_codec::Fqmn, cmtp_client_core::*}; }
 /// # async fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
 /// use cmtp_client::{Events, Fqmn, Group};
 ///

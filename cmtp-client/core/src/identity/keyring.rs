@@ -31,7 +31,7 @@ use crate::identity::Identity;
 /// Changes are written only by [`Keyring::save`].
 ///
 /// ```
-/// # use cmtp_client_core as cmtp_client;
+/// # mod cmtp_client { pub use {cmtp_base::files::Existing, cmtp_client_core::*}; }
 /// use cmtp_client::{Existing, Home, Keyring, Passphrase};
 ///
 /// # let directory = tempfile::tempdir()?;

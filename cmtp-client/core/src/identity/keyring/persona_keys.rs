@@ -23,7 +23,7 @@ use crate::identity::keyring::{FILE, Persona, file, index_of};
 /// call.
 ///
 /// ```
-/// # use cmtp_client_core as cmtp_client;
+/// # mod cmtp_client { pub use {cmtp_base::files::Existing, cmtp_client_core::*}; }
 /// use cmtp_client::{Existing, Home, Keyring, Passphrase, PersonaKeys};
 ///
 /// # let directory = tempfile::tempdir()?;
