@@ -652,7 +652,8 @@ impl Journal {
 
     /// Returns a handle for following the journal from another thread or task.
     pub fn follow(&self) -> Follower {
-        let (dir, store) = (self.dir.as_path().into(), Arc::clone(&self.store));
+        let dir = self.dir.as_path().into();
+        let store = Arc::clone(&self.store);
         Follower { dir, store, durable: self.durable.clone() }
     }
 

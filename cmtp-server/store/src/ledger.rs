@@ -245,7 +245,8 @@ impl Ledger {
     /// [IDM-3] Drops the records of writes whose ids have expired, and restores those that a wrong
     /// clock dropped.
     pub async fn forget_writes(&self) {
-        let (writes, journal) = (Arc::clone(&self.writes), Arc::clone(&self.journal));
+        let writes = Arc::clone(&self.writes);
+        let journal = Arc::clone(&self.journal);
         let dropping = tokio::task::spawn_blocking(move || {
             writes.recall(&journal, clock::now())?;
             writes.drop_expired(clock::now())
@@ -399,7 +400,8 @@ fn closing(
     flags: EntryFlags,
 ) -> Result<Draft, RebuildError> {
     let mut chain = Chain::ending_with(core);
-    let (mut content, mut cores) = (BytesMut::new(), BytesMut::new());
+    let mut content = BytesMut::new();
+    let mut cores = BytesMut::new();
     for layer in layers {
         chain.append(layer).map_err(RecordError::from).map_err(ReadError::from)?;
         layer.encode(&mut content);

@@ -210,7 +210,8 @@ impl Writes {
             if let Some(write) = known.writes.get_mut(&id) {
                 write.state = WriteState::Running(running);
             }
-            let (writes, dispatched) = (Arc::clone(self), Some(pieces.clone()));
+            let writes = Arc::clone(self);
+            let dispatched = Some(pieces.clone());
             (Claimed { writes, id: Some(id), dispatched, _running: sender }, pieces)
         };
         unclosed.into_iter().map(take).collect()
@@ -218,7 +219,8 @@ impl Writes {
 
     /// [IDM-7] Returns a claim without a record, for a write that is safe to repeat.
     pub fn unrecorded(self: &Arc<Self>) -> Claimed {
-        let (writes, (_running, _)) = (Arc::clone(self), watch::channel(()));
+        let writes = Arc::clone(self);
+        let (_running, _) = watch::channel(());
         Claimed { writes, id: None, dispatched: None, _running }
     }
 

@@ -310,7 +310,8 @@ impl Caller {
     /// # Errors
     /// [`CallUrlError`].
     pub async fn call(&self, url: &str, body: impl Into<Bytes>) -> Result<Answer, CallUrlError> {
-        let (url, body): (NodeUrl, Bytes) = (url.parse()?, body.into());
+        let url: NodeUrl = url.parse()?;
+        let body: Bytes = body.into();
         let (peer, target) = PeerRef::split(&url.path)?;
         let target = CallTarget::parse(target, None, !body.is_empty())?;
         let guard = target.removal_guard();

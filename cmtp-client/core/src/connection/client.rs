@@ -208,10 +208,12 @@ impl Client {
     ) -> Result<Connection, ConnectError> {
         let host = url::without_zone(host);
         let established = self.establish_with_fallback(address, host, trust, keep_alive).await?;
-        let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
+        let logs = Arc::clone(&self.logs);
+        let numbers = Arc::clone(&self.numbers);
         let mut wire = Wire::new(established, self.limits, logs, numbers);
         wire.mark_if_local()?;
-        let (identity, tokens) = (&self.identity, &self.tokens);
+        let identity = &self.identity;
+        let tokens = &self.tokens;
         let login = self.login.clone();
         let mut authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
         authenticator.write_observer = self.write_observer;

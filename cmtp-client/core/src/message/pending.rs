@@ -69,8 +69,9 @@ impl PreparedRequest {
             return Err(RestoreError::OtherHead);
         }
         let lacks = |index| RestoreError::Lacks(index);
-        let (id, not_after, audience) =
-            (FieldIndex::MESSAGE_ID, FieldIndex::NOT_AFTER, FieldIndex::AUDIENCE);
+        let id = FieldIndex::MESSAGE_ID;
+        let not_after = FieldIndex::NOT_AFTER;
+        let audience = FieldIndex::AUDIENCE;
         Ok(Self {
             message_id: origin.fixed(id).ok_or(lacks(id))?,
             not_after: origin.number(not_after).ok_or(lacks(not_after))?,

@@ -237,7 +237,8 @@ impl Request {
         } else {
             chain.append(&origin)?;
         }
-        let (origin, secrets) = (Arc::new(origin), self.secrets);
+        let origin = Arc::new(origin);
+        let secrets = self.secrets;
         // [IDM-12] A request with the user's id may have been built and sent before.
         let is_new_write = self.target.is_write() && self.id.is_none();
         Ok(PreparedRequest {
@@ -448,7 +449,8 @@ fn id_time(id: &Uuid) -> u64 {
 
 fn message_id(now: u64) -> Result<[u8; 16], NoEntropy> {
     const SHIFT_MAX_MILLIS: u64 = limits::ID_SHIFT_MAX * 1_000;
-    let (mut random, mut drawn) = ([0; 10], [0; 8]);
+    let mut random = [0; 10];
+    let mut drawn = [0; 8];
     entropy::fill(&mut random)?;
     entropy::fill(&mut drawn)?;
     // [IDY-11] The id's time MUST be shifted by a new random offset for each message.

@@ -291,7 +291,8 @@ impl ResponseVerifier {
             return Ok(());
         }
         let mut origin = (*self.origin).clone();
-        let (Expected { root, known, .. }, keys) = (&*self.expected, self.keys.clone());
+        let Expected { root, known, .. } = &*self.expected;
+        let keys = self.keys.clone();
         let verifier = Verifier::new(Some(*root), Some(keys)).knowing(known.clone());
         let mut verifier = if self.keep { verifier.keeping() } else { verifier };
         if unread {

@@ -41,7 +41,8 @@ impl Outgoing {
         is_first: bool,
         request: &PreparedRequest,
     ) -> Self {
-        let (origin, secrets) = (request.origin(), request.secrets.clone());
+        let origin = request.origin();
+        let secrets = request.secrets.clone();
         // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends
         // none.
         let auth = auth.unwrap_or_default();

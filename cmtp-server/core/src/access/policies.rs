@@ -357,7 +357,8 @@ impl ActivePolicies {
     }
 
     async fn load(&self, ledger: &Ledger, watcher: &mut Watcher) {
-        let (dir, local_apis) = (self.dir.clone(), self.local_apis.clone());
+        let dir = self.dir.clone();
+        let local_apis = self.local_apis.clone();
         let listener = watcher.listener.clone();
         let loading =
             tokio::task::spawn_blocking(move || listener.add_to(load_policies(&dir, &local_apis)?));

@@ -205,7 +205,8 @@ impl CallerRights {
 
     /// [POL-12] [QUI-26] Waits until the stream is no longer authorized.
     pub(crate) async fn lapsed(&self) -> Unauthorized {
-        let (mut revocations, mut keys) = (self.sessions.revocations(), self.keys.watch());
+        let mut revocations = self.sessions.revocations();
+        let mut keys = self.keys.watch();
         let mut policies = self.policies.clone();
         loop {
             keys.mark_unchanged();

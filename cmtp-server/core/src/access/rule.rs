@@ -119,7 +119,8 @@ pub(crate) fn as_reading(reading: &Fqmn, cause: &str) -> Refusal {
 
 /// Returns the error for a target that the token does not cover.
 pub(crate) fn not_covered(token: &Token, target: &Fqmn) -> Refusal {
-    let (is_forwarded, target) = (ForwardedTarget::is_opcode(target.opcode()), target.target());
+    let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
+    let target = target.target();
     let detail = match token.kind() {
         TokenKind::Peer => {
             format!("the scope that this node grants to yours does not cover {target}")

@@ -170,7 +170,8 @@ impl Admission {
             return;
         }
         let policy_caller = admitted.policy_caller.updated(&iam.sessions, &policies);
-        let (target, pattern) = (admitted.target.clone(), admitted.pattern.clone());
+        let target = admitted.target.clone();
+        let pattern = admitted.pattern.clone();
         let presented = Presentation { credentials, token_digest: self.token_digest };
         let decided = decide(presented, &admitted.token, policy_caller, target, pattern);
         self.policies = policies;
@@ -185,7 +186,8 @@ impl Admission {
     /// target.
     pub(crate) fn refine_denial(&mut self, live: &LiveConfig, iam: &Iam, origin: &Layer) {
         let Some(denied) = self.denied.as_deref().filter(|it| !it.is_forbidden) else { return };
-        let (token, target) = (&denied.token, &denied.target);
+        let token = &denied.token;
+        let target = &denied.target;
         let routes = &live.routes;
         if routes.find(target).is_none() && routes.find_for(target, origin).is_some() {
             // The request concerns the targets below this one, and a service handles those.
@@ -371,7 +373,8 @@ fn decide(
     let named = decision.named().iter();
     let decided = named.fold(pattern.clone(), |decided, id| decided + " " + id);
     if !decision.is_allowed {
-        let (refusal, token) = (denied(&target, &decision), Arc::clone(token));
+        let refusal = denied(&target, &decision);
+        let token = Arc::clone(token);
         let is_forbidden = !decision.policies.is_empty();
         let user = policy_caller.user().map(str::to_owned);
         let denied = PolicyDenial { target, token, decided, is_forbidden, user };
@@ -383,7 +386,8 @@ fn decide(
     let fields = admit_fields(credentials, is_door, token_digest, policy, Some(&decided));
     let is_open = decision.policies == [EVERYBODY] || for_every_caller(&target).is_some();
     let is_limited = is_open && policy_caller.is_guest();
-    let (caller, token) = (token.holder, Arc::clone(token));
+    let caller = token.holder;
+    let token = Arc::clone(token);
     Ok(Admitted { caller, target, token, policy_caller, is_door, is_limited, pattern, fields })
 }
 

@@ -50,7 +50,8 @@ impl Targets<'_> {
 
     /// Authorizes the keys, the readings and the user of a request to `route`.
     pub(super) fn authorize(&self, route: &Route, origin: &Layer) -> Result<(), Refusal> {
-        let (access, routes) = (self.admitted.access(), &self.live.routes);
+        let access = self.admitted.access();
+        let routes = &self.live.routes;
         // [STT-7] Each key of a batch MUST be authorized as if it were the target.
         for key in &self.needs.keys {
             access.check(key)?;

@@ -86,8 +86,10 @@ impl IdClaims<'_> {
         if refusal.remedy != Some(remedies::NEW_ID) || !is_write() {
             return None;
         }
-        let (caller, address) = (self.response.origin.actor, self.credentials.address);
-        let (id, origin) = (self.response.message_id(), self.response.origin_hash());
+        let caller = self.response.origin.actor;
+        let address = self.credentials.address;
+        let id = self.response.message_id();
+        let origin = self.response.origin_hash();
         let was_known = self.check_lost().is_ok();
         // A rejected request's body may be unread, so a record with another hash counts too.
         let claim = self.pipeline.ledger.writes.claim(caller, address, id, origin);
@@ -156,7 +158,8 @@ impl IdClaims<'_> {
     /// Claims the id of an admitted write. A repeatable write goes without a record if the table is
     /// full.
     pub(super) async fn claim(&self, caller: PublicKey, is_repeatable: bool) -> IdClaim {
-        let (id, address) = (self.response.message_id(), self.credentials.address);
+        let id = self.response.message_id();
+        let address = self.credentials.address;
         // An expired request is either rejected at dispatch or already has a recorded response.
         let time_left = admit::time_left(self.response.origin, clock::now()).unwrap_or_default();
         let deadline = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);

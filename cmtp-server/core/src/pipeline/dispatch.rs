@@ -56,7 +56,9 @@ impl<'a> Exchange<'a, '_> {
         targets: &mut Targets<'_>,
         derived: &Derived,
     ) -> Result<(&'a Route, Plan<'a>), Refusal> {
-        let (live, origin, admitted) = (self.live, self.response.origin, targets.admitted);
+        let live = self.live;
+        let origin = self.response.origin;
+        let admitted = targets.admitted;
         let target = targets.last();
         let missing =
             || with_suggestion(no_route(target), live, targets.iam, &admitted.token, target);
@@ -185,7 +187,8 @@ impl<'a> Exchange<'a, '_> {
         work: Result<Box<dyn Work + '_>, Refusal>,
     ) -> Result<Outcome, Fault> {
         let span = record::span(self);
-        let (outlet, traffic) = (&self.response.outlet, &self.pipeline.traffic);
+        let outlet = &self.response.outlet;
+        let traffic = &self.pipeline.traffic;
         let waiting =
             if job.handling.only_waits { outlet.start_waiting(self.share) } else { Ok(()) };
         // The caller may have stopped a write while its intent was journalled.
@@ -216,7 +219,8 @@ impl<'a> Exchange<'a, '_> {
             input: None,
             span,
         });
-        let (stop, on_stop) = (job.stop.take(), job.handling.on_stop);
+        let stop = job.stop.take();
+        let on_stop = job.handling.on_stop;
         let is_cancellable = !call.target.is_write() && !job.handling.outlives_caller;
         // [JRN-23] A read that a service has received gets an entry, however it ends.
         let is_sent_read = is_cancellable && job.handling.dispatch.is_some();

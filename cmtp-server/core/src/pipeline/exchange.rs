@@ -61,7 +61,9 @@ impl Exchange<'_, '_> {
         admission: &Admission,
         mut claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
-        let (live, iam, credentials) = (self.live, &self.pipeline.iam, self.credentials);
+        let live = self.live;
+        let iam = &self.pipeline.iam;
+        let credentials = self.credentials;
         let origin = self.response.origin;
         // A request without a token gets no entry, and must not cost the readings of its path.
         if admission.token_accepted {
@@ -210,7 +212,8 @@ impl Exchange<'_, '_> {
 
     /// Updates the metrics, and writes the access record.
     fn report(&mut self, admission: &Admission, fault: Option<&Fault>) {
-        let (status, took) = (self.response.status(), self.started.elapsed());
+        let status = self.response.status();
+        let took = self.started.elapsed();
         self.pipeline.metrics.record_response(self.response.opcode(), status, took);
         record::finish(self, Some(admission), fault);
     }
@@ -262,7 +265,8 @@ impl Exchange<'_, '_> {
     }
 
     fn admit_layer(&mut self, admission: &Admission) -> Result<Layer, Fault> {
-        let (actor, time) = (self.response.actor, self.response.now());
+        let actor = self.response.actor;
+        let time = self.response.now();
         let mut layer = admission.layer(self.credentials, actor, time, entropy::salt()?);
         // [ISS-26] A peer would see this layer, and gets only what the node vouches for.
         let user =

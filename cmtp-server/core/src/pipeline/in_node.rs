@@ -70,7 +70,8 @@ impl Session {
         let scope =
             ScopeTexts { read: vec![SERVICES.to_owned()], write: vec![SERVICES.to_owned()] };
         let scope = scope.parse().map_err(|it| text(&it))?;
-        let (now, lifetime) = (clock::now(), Duration::from_secs(limits::TOKEN_LIFETIME_MAX));
+        let now = clock::now();
+        let lifetime = Duration::from_secs(limits::TOKEN_LIFETIME_MAX);
         let minted =
             Grant { to: identity.did(), scope, lifetime }.mint(keys, Micros(now).seconds());
         let minted = minted.map_err(|it| text(&it))?;
@@ -141,7 +142,8 @@ impl Session {
         request: &LocalRequest,
     ) -> Result<(), Unsealed> {
         let _exchange = pipeline.traffic.exchanges.token();
-        let (credentials, origin) = (users.credentials(pipeline, request), &*request.origin);
+        let credentials = users.credentials(pipeline, request);
+        let origin = &*request.origin;
         let verdict =
             pipeline.evaluate(live, &credentials, RequestHead { auth: Some(&self.auth), origin });
         if verdict.is_write() && !pipeline.traffic.has_time_after_upload() {

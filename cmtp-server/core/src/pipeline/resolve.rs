@@ -48,14 +48,16 @@ fn resolve_one(
     target: &Fqmn,
     seen: &mut Vec<String>,
 ) -> Result<Option<Fqmn>, Refusal> {
-    let (names, access) = (&live.names, admitted.access());
+    let names = &live.names;
+    let access = admitted.access();
     // [NAM-8] Policies apply to the registered spelling too.
     if let Some(canonical) = names.canonical(target) {
         access.check_policies(&canonical)?;
     }
     let Some(resolved) = names.resolve(target, seen)? else { return Ok(None) };
     // [MSH-2] A name MUST NOT lead to another node, nor lead a peer to this node's own targets.
-    let (opcode, is_served) = (resolved.opcode(), admitted.token.peer().is_some());
+    let opcode = resolved.opcode();
+    let is_served = admitted.token.peer().is_some();
     if ForwardedTarget::is_opcode(opcode) || is_served && !ForwardedTarget::can_forward(opcode) {
         return Err(Refusal::forbidden(format!(
             "this request cannot use a name that resolves to {opcode}"

@@ -747,7 +747,8 @@ impl<'a> ResponseBuilder<'a> {
     /// Journals an ordered write in its shared commit.
     async fn record_in_batch(&mut self, draft: Draft) -> Result<Recorded, JournalError> {
         let Some(place) = &self.place else { return Err(JournalError::GivenUp) };
-        let (size, recording) = (draft.size() + place.extra_bytes, place.record(draft));
+        let size = draft.size() + place.extra_bytes;
+        let recording = place.record(draft);
         let recorded = self.ledger.charge(self.payer, size, recording).await;
         if !matches!(recorded, Err(JournalError::OtherKey)) {
             self.place = None;

@@ -130,7 +130,8 @@ impl Denials {
         let account = account(credentials, origin, user);
         let new = || Ok::<_, ()>(Arc::default());
         let Ok(used) = self.0.get_or_insert_with(&account, new) else { return false };
-        let (mut used, hour) = (used.lock(), clock::now() / HOUR);
+        let mut used = used.lock();
+        let hour = clock::now() / HOUR;
         if used.0 != hour {
             *used = (hour, 0);
         }

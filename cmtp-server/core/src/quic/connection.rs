@@ -289,7 +289,8 @@ async fn accept_unidirectional(
                     close(&connection, CloseCode::STREAM_CREATION);
                     return;
                 };
-                let (connection, stops) = (connection.clone(), Arc::clone(&stops));
+                let connection = connection.clone();
+                let stops = Arc::clone(&stops);
                 tokio::spawn(async move {
                     if let Err(code) = read_control(recv, log_size, &stops).await {
                         close(&connection, code);
@@ -316,7 +317,8 @@ async fn read_control(
     stops: &Stops,
 ) -> Result<(), CloseCode> {
     let mut reader = FrameReader::default();
-    let (mut has_settings, mut log_size) = (false, Some(log_size));
+    let mut has_settings = false;
+    let mut log_size = Some(log_size);
     loop {
         let frame = reader.next_frame().map_err(|error| error.kind.close_code())?;
         match (frame, has_settings) {

@@ -71,7 +71,8 @@ async fn respond<'n>(
     // A request uses the configuration that was in force when it arrived.
     let mut live = pipeline.live();
     let arrived = Instant::now();
-    let (limits, credentials) = (&pipeline.limits, &state.credentials);
+    let limits = &pipeline.limits;
+    let credentials = &state.credentials;
     let on_wait = || state.begin_wait(limits);
     let outlet = Outlet {
         caller: Caller::Quic(send, &state.stops),

@@ -128,7 +128,8 @@ impl HeaderFilter {
         let named: Vec<_> = named.filter(|name| *name != "keep-alive").collect();
         let mut passed = Headers::default();
         for (name, value) in headers {
-            let (name, value) = (name.as_str(), value.as_bytes());
+            let name = name.as_str();
+            let value = value.as_bytes();
             let is_hop_by_hop = named.iter().any(|named| named.eq_ignore_ascii_case(name));
             // [HTP-21]
             let is_passed_key =

@@ -82,8 +82,8 @@ impl Entrance {
         let endpoint =
             Endpoint::new_with_abstract_socket(own, Some(config), socket, Arc::new(TokioRuntime));
         let endpoint = endpoint.map_err(ListenError::Socket)?;
-        let (queue, certified) = (Arc::default(), keys);
-        Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified })
+        let queue = Arc::default();
+        Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified: keys })
     }
 }
 
@@ -172,7 +172,8 @@ impl Listener {
             }
             let entered = self.gate.admit(incoming, &crowded, &pipeline.unauthenticated);
             let Some((mut slot, connecting)) = entered else { continue };
-            let (pipeline, queue) = (Arc::clone(pipeline), Arc::clone(&self.queue));
+            let pipeline = Arc::clone(pipeline);
+            let queue = Arc::clone(&self.queue);
             let certified = Arc::clone(&certified);
             tokio::spawn(async move {
                 match timeout(pipeline.limits.header_timeout, connecting).await {
@@ -341,7 +342,8 @@ fn server_config(
 /// Adapts `config` for an address with many connections: one request stream until a token is
 /// accepted.
 fn crowded(config: &ServerConfig, node: &Node) -> Arc<ServerConfig> {
-    let (mut config, mut transport) = (config.clone(), transport(node));
+    let mut config = config.clone();
+    let mut transport = transport(node);
     transport.max_concurrent_bidi_streams(VarInt::from(1_u32));
     config.transport_config(Arc::new(transport));
     Arc::new(config)

@@ -159,7 +159,8 @@ impl ResponseReader {
                 Ok(Reply { body: has_body.then_some(data), ..reply })
             }
             (Ok(ResponseBody::Stream(received, reader)), _) if request.is_grpc => {
-                let (filter, (sender, receiver)) = (self.filter.clone(), oneshot::channel());
+                let filter = self.filter.clone();
+                let (sender, receiver) = oneshot::channel();
                 extras.trailers = Some(receiver);
                 let sent = self.sent.clone();
                 let end = move |trailers: &HeaderMap| {

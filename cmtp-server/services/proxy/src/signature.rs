@@ -53,7 +53,8 @@ impl Signer {
 
 /// Returns the signature parameters and the signature base: RFC 9421, section 2.5.
 fn signature_base(headers: &HeaderMap, line: &RequestLine, parameters: &str) -> (String, Vec<u8>) {
-    let (mut covered, mut base) = (Vec::new(), Vec::new());
+    let mut covered = Vec::new();
+    let mut base = Vec::new();
     let mut cover = |component: String, value: &[u8]| {
         base.extend([component.as_bytes(), b": ", value, b"\n"].concat());
         covered.push(component);

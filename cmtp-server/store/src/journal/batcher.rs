@@ -68,7 +68,8 @@ impl Batcher {
 
     fn new(writer: Sender<JournalBatch>, completions: CompletionSender, last_time: u64) -> Self {
         let pending = Vec::new();
-        let (writer, time) = (Some(writer), last_time);
+        let writer = Some(writer);
+        let time = last_time;
         let queue = SubmissionQueue {
             pending,
             lease: None,
@@ -184,7 +185,8 @@ impl SubmissionQueue {
             self.watermark.epoch += 1;
         }
         let completions = self.completions.clone();
-        let (time, watermark) = (self.time, self.watermark);
+        let time = self.time;
+        let watermark = self.watermark;
         let batch = JournalBatch { signed, submissions, completions, command, time, watermark };
         if writer.send(batch).is_err() {
             self.writer = None;
@@ -203,8 +205,8 @@ fn sign(
     time: u64,
     pending: &mut Vec<Submission>,
 ) -> Option<(Commit, impl Iterator<Item = Completion> + use<>)> {
-    let (mut records, mut replies) =
-        (Vec::with_capacity(pending.len()), Vec::with_capacity(pending.len()));
+    let mut records = Vec::with_capacity(pending.len());
+    let mut replies = Vec::with_capacity(pending.len());
     for Submission { entry, hidden, reply, .. } in
         pending.extract_if(.., |it| may_sign_ahead(it, signer))
     {

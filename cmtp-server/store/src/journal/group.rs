@@ -41,7 +41,9 @@ pub(super) struct Records {
 impl Group {
     /// Takes `first` and the batches queued after it, up to a size limit.
     pub(super) fn gather(first: JournalBatch, incoming: &Receiver<JournalBatch>) -> Self {
-        let (mut group, mut entries, mut bytes) = (Self::default(), 0, 0);
+        let mut group = Self::default();
+        let mut entries = 0;
+        let mut bytes = 0;
         let mut next = Some(first);
         while let Some(batch) = next {
             (group.time, group.watermark) = (batch.time, batch.watermark);
@@ -96,7 +98,9 @@ impl Submissions {
         key: PublicKey,
         commit: impl FnOnce(Records) -> Result<(u64, Vec<Receipt>), JournalError>,
     ) {
-        let (mut records, mut waiting, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut waiting = Vec::new();
+        let mut changes = Vec::new();
         let is_outdated = |it: &Submission| it.sealed_by.is_some_and(|sealed_by| sealed_by != key);
         for (completions, submissions) in self.0 {
             let mut replies = Vec::with_capacity(submissions.len());

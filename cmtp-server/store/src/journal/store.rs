@@ -329,7 +329,8 @@ impl JournalStore {
 
     /// Reads the pieces of these ascending entries. Stops once the commits read add up to `bytes`.
     pub(crate) fn pieces(&self, entries: &[u64], bytes: usize) -> io::Result<Vec<Record>> {
-        let (mut pieces, mut read) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut read = 0;
         while read < bytes
             && let Some(&next) = entries.get(pieces.len())
         {

@@ -348,7 +348,8 @@ impl Writer {
     /// Starts a new WAL file. The mover moves the old one in the background.
     fn rotate(&mut self, size: usize, is_urgent: bool) -> Result<(), io::Error> {
         let needed = (HEADER + PREFIX + ALIGN + size) as u64;
-        let (first, capacity) = (self.committer.next, self.segment_bytes.max(needed));
+        let first = self.committer.next;
+        let capacity = self.segment_bytes.max(needed);
         // The size of the next file is not known yet.
         self.batcher.set_lease(None);
         let path = files::path(&self.dir, first, files::WAL);

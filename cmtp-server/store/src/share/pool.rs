@@ -350,7 +350,9 @@ impl PoolState {
         while let Some((&position, waiter)) =
             self.waiting.get(&address).and_then(|queue| queue.first_key_value())
         {
-            let (held, wanted, size) = (self.held(&waiter.account), waiter.wanted, waiter.size);
+            let held = self.held(&waiter.account);
+            let wanted = waiter.wanted;
+            let size = waiter.size;
             let is_alone = self.free + size == self.total;
             // Partly received bodies could deadlock, so one of them is counted on its own.
             let may_go_ahead = match position.0 {

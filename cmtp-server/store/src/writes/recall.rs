@@ -40,7 +40,8 @@ impl Writes {
     /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal
     /// again. Blocks on the disk.
     pub(crate) fn recall(&self, journal: &Journal, now: u64) -> io::Result<()> {
-        let (mut dropped, mut last) = (self.dropped.lock(), self.recalled.lock());
+        let mut dropped = self.dropped.lock();
+        let mut last = self.recalled.lock();
         let Some(attempt) = self.needed_attempt(now) else { return Ok(()) };
         if last.replace(attempt) == Some(attempt) {
             return Ok(());
@@ -77,8 +78,8 @@ fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>
     let follower = journal.follow();
     // A node accepts an id at most one window before its time.
     let earliest = time.saturating_sub(WINDOW);
-    let (mut next, mut found) =
-        (follower.last_until(earliest)?.map_or(0, |it| it.index), Vec::new());
+    let mut next = follower.last_until(earliest)?.map_or(0, |it| it.index);
+    let mut found = Vec::new();
     while found.len() <= ENTRIES_MAX {
         let page;
         (next, page) = follower.stored_entries(next, PAGE)?;
@@ -101,7 +102,9 @@ fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>
 /// Returns the records that the entries make, and the time up to which ids stay forgotten, which is
 /// at least `from`.
 fn replay(journal: &Journal, entries: &[u64], from: u64) -> io::Result<(Index, u64)> {
-    let (records, mut unreadable, mut result) = (Index::default(), Vec::new(), Ok(()));
+    let records = Index::default();
+    let mut unreadable = Vec::new();
+    let mut result = Ok(());
     journal.each_piece(entries, |at, piece| {
         let entry = &piece.entry;
         if entry.claims_id() && !piece.hidden.keys.has_content() {

@@ -27,7 +27,8 @@ pub(super) struct WriteRecord {
 
 /// Returns the index changes for an entry.
 pub fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
-    let (entry, id) = (&piece.entry, &piece.entry.message_id);
+    let entry = &piece.entry;
+    let id = &piece.entry.message_id;
     Ok(match entry.entry_type {
         EntryType::INTENT => match caller_and_origin(piece) {
             Some((caller, origin)) => {
@@ -138,8 +139,8 @@ pub(super) fn is_known(index: &Index, message_id: &[u8; 16]) -> io::Result<bool>
 /// Returns the two hashes of each erased write with this id, as passed to [`erased_row`].
 pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Digest, Digest)>> {
     let id_prefix = id_prefix(message_id);
-    let (from, to) =
-        ([&id_prefix[..], &[ERASED]].concat(), [&id_prefix[..], &[ERASED + 1]].concat());
+    let from = [&id_prefix[..], &[ERASED]].concat();
+    let to = [&id_prefix[..], &[ERASED + 1]].concat();
     let read = |(key, stored): (Vec<u8>, StoredRow)| {
         Some((Digest(*key.last_chunk()?), Digest(stored.value.try_into().ok()?)))
     };
