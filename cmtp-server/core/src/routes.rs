@@ -126,7 +126,7 @@ impl Routes {
 
     /// Returns `None` for a number from before a reload.
     pub(crate) fn numbered(&self, number: RouteNumber) -> Option<&Route> {
-        self.table.get(number.position).filter(|_| number.version == self.version)
+        if number.version == self.version { self.table.get(number.position) } else { None }
     }
 }
 
@@ -259,12 +259,11 @@ fn describe(route: &RouteConfig, config: &Config) -> Option<RouteDescription> {
             name: api.name.as_str().to_owned(),
             reads: api.reads.clone(),
             mcp: api.mcp.clone(),
-            mcp_paths: api
-                .prefixes
-                .iter()
-                .filter(|_| api.mcp.is_some())
-                .map(|it| it.path.clone())
-                .collect(),
+            mcp_paths: if api.mcp.is_some() {
+                api.prefixes.iter().map(|it| it.path.clone()).collect()
+            } else {
+                Vec::new()
+            },
             mcp_query: api.mcp_query.is_some(),
             secrets: api.secrets.clone(),
             not_secret: api.not_secret.clone(),

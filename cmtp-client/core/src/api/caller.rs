@@ -194,11 +194,14 @@ impl Caller {
         } = options;
         let given = token.or_else(|| env::var("CMTP_TOKEN").ok()).filter(|it| !it.is_empty());
         let token = given.as_deref().map(Token::given).transpose()?;
-        if let Some(notify) = notify.filter(|_| is_anonymous && token.is_some()) {
+        if let Some(notify) = notify
+            && is_anonymous
+            && token.is_some()
+        {
             notify("no identity, so the token can't be used; create one: cmtp id new");
         }
         // An ephemeral identity has no token and can't resume a session, so nothing is stored.
-        let store = home.as_ref().filter(|_| !is_anonymous);
+        let store = if is_anonymous { None } else { home.as_ref() };
         let sessions = match (store, &account) {
             _ if is_anonymous => Sessions::default(),
             (Some(home), None) => Sessions::in_home(home, Arc::clone(&identity)),
@@ -213,7 +216,7 @@ impl Caller {
         };
         let defaults = ClientConfig::for_any_node(identity);
         let config = ClientConfig {
-            token: token.filter(|_| !is_anonymous),
+            token: if is_anonymous { None } else { token },
             logs: Arc::new(logs),
             sessions: Arc::new(sessions),
             // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
@@ -221,8 +224,10 @@ impl Caller {
             idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
             ..defaults
         };
-        let token_file =
-            given.filter(|_| !is_anonymous).and_then(|it| it.strip_prefix('@').map(PathBuf::from));
+        let token_file = match given {
+            Some(given) if !is_anonymous => given.strip_prefix('@').map(PathBuf::from),
+            _ => None,
+        };
         Ok(Self {
             has_home: home.is_some(),
             home: home.unwrap_or_else(|| Home::new(PathBuf::new())),

@@ -66,7 +66,7 @@ impl Ending {
 
     /// Returns the human-readable reason that the stream was cut, if it was and the node gave one.
     pub fn cut_because(&self) -> Option<&str> {
-        self.last_segment().filter(|_| self.is_cut)?.text(FieldIndex::DETAIL)
+        if self.is_cut { self.last_segment()?.text(FieldIndex::DETAIL) } else { None }
     }
 
     /// Returns the step that rejected the request, or `None` on success. See
@@ -171,7 +171,10 @@ impl Ending {
     /// Returns the message without the layers between `origin` and the one with the status, and the
     /// response's secret headers. Returns `None` for a stream.
     pub fn into_outline(self, origin: Layer) -> Option<(Message, Secrets)> {
-        let layers = [origin, self.deciding.filter(|_| self.last_segment.is_none())?];
+        if self.last_segment.is_some() {
+            return None;
+        }
+        let layers = [origin, self.deciding?];
         let links = layers.map(Link::Layer).into();
         Some((
             Message { links, interims: Vec::new(), seal: self.judgement.seal.clone() },

@@ -218,7 +218,10 @@ impl<'a> ResponseView<'a> {
     }
 
     pub fn cut_because(self) -> Option<&'a str> {
-        let last = self.last_before_check().filter(|_| self.is_cut())?;
+        let last = self.last_before_check()?;
+        if !self.is_cut() {
+            return None;
+        }
         last.layer()?.text(FieldIndex::DETAIL)
     }
 

@@ -175,7 +175,7 @@ impl ResponseVerifier {
 
     /// Returns the latest layer that set the status, once a seal covers it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
-        self.deciding.as_ref().filter(|_| self.is_decided)
+        if self.is_decided { self.deciding.as_ref() } else { None }
     }
 
     /// Returns whether the node has passed the request to a backing service.

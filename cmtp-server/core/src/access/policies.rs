@@ -49,9 +49,9 @@ pub struct PolicyCaller {
 impl PolicyCaller {
     /// [ISS-26] Returns the accounts with which the caller logged in at this node.
     pub(crate) fn user(&self) -> Option<&str> {
-        let user = self.token_subject.attributes.get(binding::LOGIN_USER);
-        user.map(String::as_str)
-            .filter(|_| self.peer.is_none() && self.granted == GrantedBy::Session)
+        let user = self.token_subject.attributes.get(binding::LOGIN_USER)?.as_str();
+        let is_logged_in_here = self.peer.is_none() && self.granted == GrantedBy::Session;
+        if is_logged_in_here { Some(user) } else { None }
     }
 
     /// Returns whether neither the policies nor the team have changed.

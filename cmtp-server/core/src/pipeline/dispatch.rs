@@ -62,8 +62,8 @@ impl<'a> Exchange<'a, '_> {
         let target = targets.last();
         let missing =
             || with_suggestion(no_route(target), live, targets.iam, &admitted.token, target);
-        // A name has another route and another decision than its target.
-        let derived = Some(derived).filter(|_| targets.resolved.is_empty());
+        // `derived` is for the requested target, and does not apply once a name was resolved.
+        let derived = if targets.resolved.is_empty() { Some(derived) } else { None };
         let known = derived.and_then(|it| live.routes.numbered(it.route?));
         let route = known.or_else(|| live.routes.find_for(target, origin)).ok_or_else(missing)?;
         if admitted.token.peer().is_some() {

@@ -269,9 +269,9 @@ impl Exchange<'_, '_> {
         let time = self.response.now();
         let mut layer = admission.layer(self.credentials, actor, time, entropy::salt()?);
         // [ISS-26] A peer would see this layer, and gets only what the node vouches for.
-        let user =
-            admission.login_user().filter(|_| !ForwardedTarget::is_opcode(self.response.opcode()));
-        if let Some(user) = user.and_then(|it| Field::new(binding::LOGIN_USER, it.to_owned()).ok())
+        if let Some(user) = admission.login_user()
+            && !ForwardedTarget::is_opcode(self.response.opcode())
+            && let Ok(user) = Field::new(binding::LOGIN_USER, user.to_owned())
         {
             layer = layer.with_private(entropy::salt()?, user);
         }

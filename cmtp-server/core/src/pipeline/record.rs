@@ -85,7 +85,7 @@ pub(super) fn finish(
     // The target of a forwarded request begins with its peer.
     let is_for_api =
         origin.literal(binding::HTTP_PATH).is_some() && ForwardedTarget::of(origin).is_none();
-    facts.api = ApiName::in_origin(origin).filter(|_| is_for_api).map(shown);
+    facts.api = if is_for_api { ApiName::in_origin(origin).map(shown) } else { None };
     facts.entry = exchange.response.entry;
     let status = exchange.response.status();
     // The journal may have failed after the reply, and then has replaced its status.

@@ -242,7 +242,8 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Returns the reason that the journal could not accept this exchange now, if there is one.
     pub(crate) fn shortage(&self) -> Option<JournalError> {
-        self.ledger.journal.condition().shortage().filter(|_| self.mode != JournalMode::NONE)
+        let shortage = self.ledger.journal.condition().shortage();
+        if self.mode == JournalMode::NONE { None } else { shortage }
     }
 
     /// [JRN-3] Sets the route's journal mode. The caller can raise the mode but not lower it.

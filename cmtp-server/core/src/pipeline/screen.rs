@@ -85,9 +85,13 @@ impl Denials {
             // A `forbid` for every principal denies the door itself.
             Err(refusal) => Some(refusal.clone()),
         };
-        let unrecorded = unrecorded
-            .or_else(|| denied.clone().filter(|_| !self.may_record(credentials, origin, user)));
-        let denied = denied.filter(|_| admission.outcome.is_ok());
+        let unrecorded = match unrecorded {
+            None if denied.is_some() && !self.may_record(credentials, origin, user) => {
+                denied.clone()
+            }
+            other => other,
+        };
+        let denied = if admission.outcome.is_ok() { denied } else { None };
         let body_limit = denied.map(|refusal| Box::new(BodyLimit { max: SMALL_BODY_MAX, refusal }));
         Screened { unrecorded, body_limit, payer }
     }

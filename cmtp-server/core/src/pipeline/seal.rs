@@ -55,7 +55,9 @@ impl Exchange<'_, '_> {
             };
             return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
         }
-        if let Some(body) = reply.as_ref().ok().and_then(Reply::data).filter(|_| !is_decided) {
+        if let Some(body) = reply.as_ref().ok().and_then(Reply::data)
+            && !is_decided
+        {
             // [LIM-10] Responses hold at most `answer-memory-max` bytes.
             self.share.response.reserve(body.len()).await;
         }

@@ -113,9 +113,10 @@ impl Stream<'_, '_> {
             }
             was_full = body.len() == SEGMENT;
             // The first segment has a commit of its own, because the later entries name its index.
-            let memory = group_budget.filter(|_| was_full && !is_first);
-            if let Some(_memory) =
-                memory.and_then(|it| it.group_memory(budget.account(), GROUP_MEMORY))
+            if let Some(memory) = group_budget
+                && was_full
+                && !is_first
+                && let Some(_memory) = memory.group_memory(budget.account(), GROUP_MEMORY)
             {
                 let sender = GroupSender::new(response, &mut source, &cuts, &mut left);
                 match Box::pin(sender.send(body, sealed)).await? {

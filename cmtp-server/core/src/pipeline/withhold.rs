@@ -59,11 +59,11 @@ pub(super) fn of_target(live: &LiveConfig, origin: &Layer, target: &Fqmn) -> Wit
     // An earlier route may serve a part of the API. A service in the node needs its bodies from the journal,
     // but rejects every request of a door.
     let is_passed_on = || live.routes.find(target).is_none_or(|it| it.gateway.is_some());
-    let api = ApiName::in_target(target.target())
-        .filter(|_| matches!(target.opcode(), Opcode::S | Opcode::SW));
-    let paths = api.and_then(|api| live.routes.withheld_by(api));
-    let Some(paths) = paths.filter(|_| names_user(origin) || is_passed_on()) else {
-        return Withheld::default();
+    let is_service = matches!(target.opcode(), Opcode::S | Opcode::SW);
+    let api = if is_service { ApiName::in_target(target.target()) } else { None };
+    let paths = match api.and_then(|api| live.routes.withheld_by(api)) {
+        Some(paths) if names_user(origin) || is_passed_on() => paths,
+        _ => return Withheld::default(),
     };
     let mut sent = origin.fields().filter(|it| it.name.as_str() == binding::HTTP_PATH);
     match (sent.next(), sent.next()) {

@@ -47,8 +47,8 @@ impl Work for &dyn Service {
         Self: 'a,
     {
         let service = *self;
-        // A service in this process is no upstream.
-        let parent = span.filter(|_| !call.subject.is_empty());
+        // An in-process service has no subject, and gets no client span.
+        let parent = if call.subject.is_empty() { None } else { span };
         let span = ClientSpan::start(parent, "dispatch", call.origin, Some(call.time_left));
         Box::pin(async move {
             let reply = service.call(call).await.and_then(Reply::checked);

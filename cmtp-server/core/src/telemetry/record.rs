@@ -184,13 +184,13 @@ impl Facts {
     /// learns only that the node rejects a call.
     pub(super) fn request_size(&self) -> Option<u64> {
         let is_shown = !self.withheld.request && self.error.is_none();
-        self.request_bytes.as_ref().filter(|_| is_shown).map(|it| it.load(Ordering::Relaxed))
+        if is_shown { Some(self.request_bytes.as_ref()?.load(Ordering::Relaxed)) } else { None }
     }
 
     pub(super) fn response_size(&self) -> Option<u64> {
         let is_withheld = self.withheld.has_response(self.status)
             || self.withheld.request && self.is_inline_proof;
-        self.bytes.filter(|_| !is_withheld)
+        if is_withheld { None } else { self.bytes }
     }
 
     /// The status that nginx logs for a client that has left without a response.

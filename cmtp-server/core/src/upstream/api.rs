@@ -113,7 +113,7 @@ impl Api {
             false if is_repeatable => OnStop::Repeat,
             _ => OnStop::Finish,
         };
-        let body_max = self.settings.journal_body_max.filter(|_| !is_write);
+        let body_max = if is_write { None } else { self.settings.journal_body_max };
         let bodies = body_max.map_or(Bodies::Whole, Bodies::HashesAbove);
         Handling { on_stop, bodies, ..Handling::default() }
     }
@@ -149,7 +149,7 @@ impl Api {
 
     /// [DOR-34] Returns the field with the user that a response to the HTTPS listener names.
     pub fn named_user(&self, headers: &HeaderMap, is_of_listener: bool) -> Option<Field> {
-        self.user.as_ref().filter(|_| is_of_listener)?.field(headers)
+        if is_of_listener { self.user.as_ref()?.field(headers) } else { None }
     }
 
     /// [CLM-1] Adds the listed values of a response to `passed`. A stream has no `body`.

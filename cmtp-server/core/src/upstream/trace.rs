@@ -8,7 +8,8 @@ use crate::telemetry::ClientSpan;
 
 /// [HTP-20] Makes `span` the parent of the service's own spans, unless that could break the caller's signature.
 pub fn name_span(headers: &mut HeaderMap, query: &str, span: &ClientSpan) {
-    if let Some(context) = span.context().filter(|_| !may_be_signed(headers, query))
+    if let Some(context) = span.context()
+        && !may_be_signed(headers, query)
         && let Ok(value) = HeaderValue::try_from(context.to_string())
     {
         let sent = headers.insert(TraceParent::HEADER, value);

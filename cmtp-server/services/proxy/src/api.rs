@@ -96,7 +96,10 @@ impl ApiMapper {
             return Ok(());
         };
         line.path = endpoint.server_path(&line.path).to_owned();
-        let query = mcp_query.as_ref().filter(|_| line.path == endpoint.as_str());
+        let query = match mcp_query {
+            Some(query) if line.path == endpoint.as_str() => Some(query),
+            _ => None,
+        };
         line.query = query.cloned().unwrap_or_default();
         let url = query.map(|query| format!("{}?{query}", line.path));
         line.uri = url.as_ref().unwrap_or(&line.path).parse().map_err(invalid_url)?;
@@ -154,7 +157,7 @@ impl ApiMapper {
             && may_be_one_message;
         let settings = &self.api.settings;
         let prefix = services.choose(&settings.prefixes, &parsed.path, settings.mcp.is_some())?;
-        let mcp = settings.mcp.as_ref().filter(|_| prefix.is_none());
+        let mcp = if prefix.is_none() { settings.mcp.as_ref() } else { None };
         if settings.mcp.is_some() && mcp.is_none() {
             mcp::check_no_session(headers)?;
         }
@@ -187,7 +190,7 @@ impl ApiMapper {
         // The readings cost the most, and so come last.
         let readings = self.api.readings(target, origin, &parsed)?;
         self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
-        let grpc = grpc.filter(|_| line.method == Method::POST);
+        let grpc = if line.method == Method::POST { grpc } else { None };
         Ok(Mapped { line, readings, grpc, body_rule, prefix })
     }
 
@@ -265,12 +268,14 @@ fn check_destination(headers: &HeaderMap) -> Result<(), Refusal> {
     let is_clear = |value: &HeaderValue| {
         let url = String::from_utf8_lossy(value.as_bytes());
         let url = url.trim().split(['?', '#']).next().unwrap_or_default();
-        url.split_once("://").filter(|_| !url.starts_with('/')).is_none_or(|(scheme, rest)| {
-            let host = rest.split('/').next().unwrap_or_default();
-            scheme.starts_with(|it: char| it.is_ascii_alphabetic())
-                && scheme.parse::<Scheme>().is_ok()
-                && host.parse::<Authority>().is_ok()
-        })
+        let Some((scheme, rest)) = url.split_once("://") else { return true };
+        if url.starts_with('/') {
+            return true;
+        }
+        let host = rest.split('/').next().unwrap_or_default();
+        scheme.starts_with(|it: char| it.is_ascii_alphabetic())
+            && scheme.parse::<Scheme>().is_ok()
+            && host.parse::<Authority>().is_ok()
     };
     match headers.get_all(DESTINATION).iter().all(is_clear) {
         true => Ok(()),

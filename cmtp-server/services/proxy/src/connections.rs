@@ -86,9 +86,13 @@ impl Connections {
     ) -> Result<Self, HttpRouteError> {
         let UpstreamSettings { health, is_http2, .. } = &route.upstreams;
         let version = if *is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
-        // The service of a prefix need not have that path.
-        let health = health.clone().filter(|_| servers == route.services[0]);
-        let check = health.map(|path| Check { path: Some(path), version });
+        // Only the route's first service is checked, because a prefix's service may lack the health path.
+        let check = match health {
+            Some(path) if servers == route.services[0] => {
+                Some(Check { path: Some(path.clone()), version })
+            }
+            _ => None,
+        };
         let api = route.api().map_or(pattern, ApiName::as_str);
         let groups = Server::all_of(route, servers)?.into_iter().map(|server| {
             let name = server.name.clone();

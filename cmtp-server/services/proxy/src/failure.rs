@@ -62,8 +62,10 @@ impl HttpFailure {
     ///
     /// [`NewConnection`]: super::server::NewConnection
     pub(super) fn of_request(error: hyper::Error, is_unconfirmed: bool) -> Self {
-        let rejection = tls::late_handshake_failure(&error).filter(|_| is_unconfirmed);
-        rejection.map_or_else(|| error.into(), Self::Tls)
+        match tls::late_handshake_failure(&error) {
+            Some(rejection) if is_unconfirmed => Self::Tls(rejection),
+            _ => error.into(),
+        }
     }
 
     /// Describes the failure to open a connection, for the log.

@@ -357,9 +357,12 @@ impl HttpService {
         }
         let hides_secrets = self.responses.filter.hides_secrets(origin);
         let api = self.api();
-        let duplex = api.filter(|_| is_duplex(origin));
-        let duplex =
-            duplex.map(|api| self.duplex.check(api, target, origin, grpc.is_some())).transpose()?;
+        let duplex = match api {
+            Some(api) if is_duplex(origin) => {
+                Some(self.duplex.check(api, target, origin, grpc.is_some())?)
+            }
+            _ => None,
+        };
         let kind = match (duplex.map(|it| it.kind), grpc) {
             (Some(DuplexKind::WebSocket), _) => CallKind::WebSocket(Handshake::new(&mut headers)?),
             (_, Some(grpc)) => CallKind::Grpc(grpc),

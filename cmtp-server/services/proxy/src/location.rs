@@ -63,7 +63,8 @@ pub(super) fn linked_bases(
     let links =
         text(LINK).flat_map(|value| link_references(value).into_iter().map(|url| &value[url]));
     let mut linked = Vec::new();
-    let others = headers.values().filter(|_| is_external).filter_map(|value| value.to_str().ok());
+    let others = if is_external { Some(headers.values()) } else { None };
+    let others = others.into_iter().flatten().filter_map(|value| value.to_str().ok());
     let others = others.filter(|it| it.starts_with("http"));
     for url in text(LOCATION).chain(text(CONTENT_LOCATION)).chain(links).chain(others) {
         let base = bases.iter().find(|base| strip_origin(url, base).is_some());

@@ -236,7 +236,7 @@ impl Upstream {
         }
         let failure = HttpFailure::of_request(error.into_error(), is_unconfirmed);
         let is_safe = failure.is_unsent() || failure == HttpFailure::Lost && attempt.is_repeatable;
-        Err(FailedAttempt::new(failure, copy.filter(|_| is_safe)))
+        Err(FailedAttempt::new(failure, if is_safe { copy } else { None }))
     }
 
     fn count(&self, failed: FailedAttempt, attempt: Attempt) -> FailedAttempt {

@@ -88,7 +88,8 @@ impl ResponseReader {
         let awaits_values = self.api.as_ref().is_some_and(|api| !api.settings.listed.is_empty())
             && request.has_path
             && has_type(&head.headers, "application/json");
-        let stream_at = request.stream_at(has_length || awaits_values).filter(|_| may_stream);
+        let stream_at =
+            if may_stream { request.stream_at(has_length || awaits_values) } else { None };
         // [DOR-14] A gateway forwards nothing before its seal, so a large body would hide all progress.
         let is_limited = may_stream && request.has_path;
         let max_len = if is_limited { self.body_max.min(STREAM_ABOVE) } else { self.body_max };

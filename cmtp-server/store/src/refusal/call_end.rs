@@ -64,7 +64,7 @@ impl CallEnd {
                 "; the service has received this read, but its response is withheld"
             };
         }
-        let retry_after = retry_after.filter(|_| no_effect || !is_write);
+        let retry_after = if no_effect || !is_write { retry_after } else { None };
         Refusal { retry_after, no_effect, ..Refusal::new(status, detail) }
     }
 }

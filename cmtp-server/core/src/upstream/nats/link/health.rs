@@ -210,7 +210,7 @@ impl LinkState {
     fn denied_key_subject(&self) -> Option<String> {
         let is_missing = self.is_key_subject_denied.load(Ordering::Relaxed)
             && self.endpoint.is_layered.load(Ordering::Relaxed);
-        self.keys.as_ref().filter(|_| is_missing).map(|keys| keys.subject())
+        if is_missing { Some(self.keys.as_ref()?.subject()) } else { None }
     }
 
     /// Logs a warning once per connection.
