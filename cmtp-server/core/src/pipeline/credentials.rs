@@ -56,15 +56,19 @@ pub(crate) struct Credentials {
     door: OnceLock<(PublicKey, watch::Receiver<Arc<Decider>>)>,
 }
 
+/// The values that a connection's [`Credentials`] start with.
+pub(crate) struct CredentialsConfig {
+    pub(crate) exporter: [u8; 32],
+    pub(crate) session_exporter: Option<[u8; 32]>,
+    pub(crate) address: IpAddr,
+    pub(crate) account: Arc<Account>,
+    pub(crate) bad_max: u64,
+}
+
 impl Credentials {
     /// Creates the state of a connection that has proved only its address.
-    pub(crate) fn new(
-        exporter: [u8; 32],
-        session_exporter: Option<[u8; 32]>,
-        address: IpAddr,
-        account: Arc<Account>,
-        bad_max: u64,
-    ) -> Self {
+    pub(crate) fn new(config: CredentialsConfig) -> Self {
+        let CredentialsConfig { exporter, session_exporter, address, account, bad_max } = config;
         Self {
             exporter,
             exporter_digest: Digest::of(&exporter),
@@ -85,13 +89,24 @@ impl Credentials {
         }
     }
 
+    /// Creates the state of a caller that has no QUIC connection, and so no TLS exporters.
+    pub(super) fn without_connection(address: IpAddr, account: Arc<Account>) -> Self {
+        Self::new(CredentialsConfig {
+            exporter: [0; 32],
+            session_exporter: None,
+            address,
+            account,
+            bad_max: 0,
+        })
+    }
+
     /// [DOR-21] Creates the state for one user of the HTTPS listener. All users share `tokens`.
     pub(super) fn in_node(address: IpAddr, account: Arc<Account>, tokens: PresentedTokens) -> Self {
         Self {
             exporter_digest: Digest::ZERO,
             is_in_node: true,
             tokens,
-            ..Self::new([0; 32], None, address, account, 0)
+            ..Self::without_connection(address, account)
         }
     }
 

@@ -4,7 +4,10 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use cmtp_client_core::in_process::input_channel;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::input::is_duplex;
+use cmtp_codec::{FrameReader, Link};
+use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -13,7 +16,7 @@ use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::{Caller, Outlet};
 use crate::pipeline::screen::SMALL_BODY_MAX;
-use crate::pipeline::{Pipeline, ReceivedRequest};
+use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
 use crate::quic::incoming::Incoming;
 use crate::quic::input::InputReader;
 use crate::quic::state::ConnectionState;
@@ -24,6 +27,19 @@ pub(crate) struct RequestStream {
     pub(crate) recv: RecvStream,
     /// Keeps a draining node waiting until the exchange is over.
     pub(crate) exchange: TaskTrackerToken,
+}
+
+/// The parts of a request that outlive its reader.
+struct RequestParts {
+    verdict: Verdict,
+    origin: Box<Link>,
+    /// A rejection that arose while the body was read.
+    late_refusal: Option<Refusal>,
+    secrets: Secrets,
+    has_waited: bool,
+    is_first_attempt: bool,
+    /// The reader for the input of a duplex call.
+    frames: Option<FrameReader>,
 }
 
 /// Serves one request stream. Any error becomes a response or a reset code on the stream.
@@ -93,7 +109,15 @@ async fn respond<'n>(
         .await;
     }
     // The block drops the reader's state before the response is built.
-    let (verdict, (origin, late_refusal), secrets, has_waited, is_first_attempt, frames) = {
+    let RequestParts {
+        verdict,
+        origin,
+        late_refusal,
+        secrets,
+        has_waited,
+        is_first_attempt,
+        frames,
+    } = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
         request.read_head().await?;
         let mut verdict = pipeline.evaluate(&live, credentials, request.head()?);
@@ -116,16 +140,17 @@ async fn respond<'n>(
         if let Some(body_max) = verdict.body_max() {
             request.limit_body(body_max);
         }
-        let rest = request.read_rest(verdict.is_rejected()).await?;
-        let frames = rest.0.layer().is_some_and(is_duplex).then(|| request.take_frames());
-        (
+        let (origin, late_refusal) = request.read_rest(verdict.is_rejected()).await?;
+        let frames = origin.layer().is_some_and(is_duplex).then(|| request.take_frames());
+        RequestParts {
             verdict,
-            rest,
-            request.take_secrets(),
-            request.has_waited() || is_early,
-            request.is_first_attempt(),
+            origin,
+            late_refusal,
+            secrets: request.take_secrets(),
+            has_waited: request.has_waited() || is_early,
+            is_first_attempt: request.is_first_attempt(),
             frames,
-        )
+        }
     };
     // [NKY-6] The keys from before a slow upload may have expired.
     if has_waited && arrived.elapsed() > limits.body_timeout {

@@ -12,7 +12,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::limits::Limits;
 use crate::pipeline::budget::{Budget, ConnectionMemory};
-use crate::pipeline::credentials::Credentials;
+use crate::pipeline::credentials::{Credentials, CredentialsConfig};
 use crate::pipeline::stops::Stops;
 use crate::quic::fair_queue::FairQueue;
 use crate::quic::outbox::{Deliveries, Outbox};
@@ -57,8 +57,13 @@ impl ConnectionState {
         let address =
             peer.as_ref().map_or(connection.remote_address().ip(), Credentials::address_of);
         let account = budget.account(address);
-        let mut credentials =
-            Credentials::new(auth, session, address, account, limits.bad_tokens_max);
+        let mut credentials = Credentials::new(CredentialsConfig {
+            exporter: auth,
+            session_exporter: session,
+            address,
+            account,
+            bad_max: limits.bad_tokens_max,
+        });
         credentials.peer = peer;
         Some(Self {
             _counted: credentials.account.add_connection(),

@@ -56,7 +56,7 @@ impl Pipeline {
 
         // Without a caller, the response counts against the peer's limits and quota.
         let payer = Credentials::address_of(&target.peer);
-        let credentials = &Credentials::new([0; 32], None, payer, self.budget.account(payer), 0);
+        let credentials = &Credentials::without_connection(payer, self.budget.account(payer));
         let live = &*self.live();
         let share = &mut self.budget.share(&credentials.account);
         let outlet = Outlet::discarding();
