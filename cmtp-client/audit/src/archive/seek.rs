@@ -23,7 +23,7 @@ pub struct Seeker {
     /// The commits that were read last, by their first entries.
     commits: BTreeMap<u64, Arc<Commit>>,
     cached_bytes: usize,
-    /// The part of the last single commits, and their number.
+    /// The part from which single commits were last read, and the number of those reads.
     ranged: (Range<u64>, usize),
 }
 
@@ -212,12 +212,14 @@ impl Seeker {
         place: Option<&CommitPlace>,
     ) -> Result<Option<Arc<Commit>>, ArchiveError> {
         if !self.has(index) {
-            let place = place.filter(|place| {
-                let (part, count) = &self.ranged;
-                self.ranged = (place.part.clone(), if *part == place.part { count + 1 } else { 1 });
-                self.ranged.1 <= RANGED_MAX
-            });
-            let commits = match place.and_then(|it| self.archive().read_commit(it)) {
+            let mut single = None;
+            if let Some(place) = place {
+                self.count_ranged_read(place);
+                if self.ranged.1 <= RANGED_MAX {
+                    single = self.archive().read_commit(place);
+                }
+            }
+            let commits = match single {
                 Some(commit) => vec![commit],
                 None => self.parts.read_part_of(index)?,
             };
@@ -229,6 +231,13 @@ impl Seeker {
             self.commits.extend(commits.into_iter().map(|it| (it.first, Arc::new(it))));
         }
         Ok(self.cached(index))
+    }
+
+    /// Counts a read of the single commit at `place`. A read in another part restarts the count.
+    fn count_ranged_read(&mut self, place: &CommitPlace) {
+        let (part, count) = &self.ranged;
+        let count = if *part == place.part { count + 1 } else { 1 };
+        self.ranged = (place.part.clone(), count);
     }
 
     fn cached(&self, index: u64) -> Option<Arc<Commit>> {
