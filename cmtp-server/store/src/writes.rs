@@ -171,7 +171,7 @@ impl Writes {
         origin: Digest,
         has_capacity: bool,
     ) -> io::Result<Claim> {
-        // Nearly every id is new, which one lookup shows.
+        // Fast path: nearly every id is new, and one lookup confirms that.
         if !rows::is_known(&self.index, &message_id)? {
             return Ok(if has_capacity { Claim::Fresh(claimed) } else { Claim::Full });
         }

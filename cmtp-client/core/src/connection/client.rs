@@ -336,7 +336,7 @@ impl Client {
         let started = Instant::now();
         let replied = timeout(CONNECT_TIMEOUT, connecting.handshake_data()).await;
         replied.map_err(|_elapsed| explain_silence(address))?.map_err(handshake_error)?;
-        // The node is there, so the rest gets the time that this link needs.
+        // The node has responded, so extend the timeout by the measured round-trip time.
         let limit = CONNECT_TIMEOUT + started.elapsed() * HANDSHAKE_ROUND_TRIPS;
         let authenticated =
             timeout(limit, self.authenticate(connecting, host, trust, profile)).await;

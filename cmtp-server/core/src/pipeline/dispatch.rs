@@ -356,7 +356,7 @@ pub(super) fn cancelled() -> Refusal {
 
 const SLOW_INTENT: &str = "the deadline passed while the node waited for its journal";
 const ENDED_BY_DOOR: &str = "the door ended the call before the service responded, because its client left or the user's credential ended";
-/// Most reads are over by then, and so need no copy of their caller's rights.
+/// The wait before a read starts to watch its caller's rights. Most reads end sooner, which saves copying them.
 pub(super) const RECHECK_AFTER: Duration = Duration::from_millis(250);
 /// The status that nginx logs, and that gRPC's `CANCELLED` maps to.
 pub(super) const CLIENT_CLOSED_REQUEST: Status = Status(499);

@@ -50,7 +50,7 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) started: Instant,
     /// Whether a service outside the node may have received the request.
     pub(super) has_dispatched: bool,
-    /// Empty for a request of the HTTPS listener, which has its own.
+    /// The access record. It is empty for a request of the HTTPS listener, which writes its own.
     pub(super) record: AccessRecord,
 }
 
@@ -65,7 +65,7 @@ impl Exchange<'_, '_> {
         let iam = &self.pipeline.iam;
         let credentials = self.credentials;
         let origin = self.response.origin;
-        // A request without a token gets no entry, and must not cost the readings of its path.
+        // A request without a token is not journalled, so skip the costly readings of its path.
         if admission.token_accepted {
             self.response.withhold(withhold::of_request(live, origin, credentials.peer.is_some()));
             self.response.set_request_secrets(self.secrets);

@@ -41,7 +41,7 @@ pub struct Session {
 
 /// The state that a QUIC caller has in its connection, for each user of the listener.
 pub struct Users {
-    /// Streams outlive their token if they find a newer one here.
+    /// The listener's tokens. A stream whose token expires continues with a newer one from this set.
     tokens: PresentedTokens,
     credentials: Cache<Party, Arc<Credentials>>,
 }
@@ -66,7 +66,7 @@ impl Session {
         let keys = &*pipeline.iam.keys.get();
         let text = |error: &dyn ToString| error.to_string();
         let identity = keys.listener_identity().map_err(|it| text(&it))?;
-        // Only requests for an API reach this entrance, and the policies decide on those.
+        // The scope can be wide: the listener sends only requests for an API, and the policies authorize each.
         let scope =
             ScopeTexts { read: vec![SERVICES.to_owned()], write: vec![SERVICES.to_owned()] };
         let scope = scope.parse().map_err(|it| text(&it))?;
@@ -129,7 +129,7 @@ impl Session {
                 FieldClass::Private => origin.with_private(NO_SALT, field),
             };
         }
-        // A body of unknown length is rarely empty.
+        // A body of unknown length is rarely empty, so assume that it has at least one byte.
         judged.check_head(&origin, length.unwrap_or(1)).map(drop)
     }
 

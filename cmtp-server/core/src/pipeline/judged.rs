@@ -62,7 +62,7 @@ impl<'a> Judged<'a> {
         {
             return Err(Refusal::bad_request(cause.to_string()));
         }
-        // The user is more likely to be denied than their door.
+        // Check the user before the door, because the user is more likely to be denied.
         if let Some(user) = self.user {
             self.access.check_user(user, self.target, self.decision, readings)?;
         }

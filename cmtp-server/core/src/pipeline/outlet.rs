@@ -156,7 +156,7 @@ pub(crate) fn reset_on_timeout(stream: &mut SendStream) -> Fault {
     Fault::Timeout
 }
 
-/// The bytes that count as progress.
+/// The number of bytes that a caller must read within each `answer-timeout`.
 const PIECE: usize = limits::SEGMENT_BYTES_MAX as usize;
 /// The bytes of a segment's frames and its seal, without the body.
 const FRAMING: usize = 1024;

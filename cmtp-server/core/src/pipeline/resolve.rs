@@ -63,7 +63,7 @@ fn resolve_one(
             "this request cannot use a name that resolves to {opcode}"
         )));
     }
-    // A name gives no authority.
+    // Access to a name grants no access to its target, so check the target too.
     access.check(&resolved).map_err(|mut refusal| {
         // [POL-16] The caller did not spell this target, so they learn it only if the policies
         // permit it.

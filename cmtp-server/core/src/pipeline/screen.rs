@@ -36,7 +36,7 @@ pub(crate) struct Screened {
     pub(crate) payer: Option<Box<Payer>>,
 }
 
-/// The bytes of a body that are read, and the rejection of a larger one.
+/// The maximum size of a body, and the rejection for a larger body.
 pub(crate) struct BodyLimit {
     pub(crate) max: u64,
     pub(crate) refusal: Refusal,

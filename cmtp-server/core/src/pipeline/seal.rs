@@ -81,8 +81,8 @@ impl Exchange<'_, '_> {
         self.response.finish_undispatched(layer, refusal, targets.admitted.target.is_write()).await
     }
 
-    /// [DOR-16] Like [`Self::reject_undispatched`], for a denial. That of a door's user is journalled only
-    /// within their allowance.
+    /// [DOR-16] Like [`Self::reject_undispatched`], for a denial. The denial of a door's user is journalled
+    /// only within that user's allowance.
     pub(super) async fn reject_unauthorized(
         &mut self,
         targets: &Targets<'_>,
@@ -138,7 +138,8 @@ impl Exchange<'_, '_> {
             return Err(Refusal::bad_response(detail));
         }
         let waiting = self.response.outlet.start_waiting(self.share);
-        // A write has happened, so without a waiting slot it keeps the one it has.
+        // A write has already run and cannot be rejected. If the waiting pool is full, it keeps its
+        // in-flight slot.
         if is_write { Ok(()) } else { waiting }
     }
 

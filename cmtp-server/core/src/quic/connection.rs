@@ -73,7 +73,8 @@ pub async fn serve(
     let unidirectional = match link {
         Some(link) => {
             state.raise_limits(&pipeline.limits);
-            // The receiver is above. The checkpoint tells the peer that its link is accepted.
+            // This function holds the receiver, so the send cannot fail.
+            // The checkpoint tells the peer that its link is accepted.
             let _never_closed = sizes.send(link.log_size);
             tokio::spawn(link.watch(pipeline.clone(), connection.clone()))
         }

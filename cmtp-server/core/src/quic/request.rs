@@ -124,7 +124,8 @@ async fn respond<'n>(
         if verdict.has_token() {
             state.raise_limits(limits);
         }
-        // The node's own session, which the services wait for, needs no token.
+        // Only a request with a token waits for the services. They need the node's own session,
+        // which starts without one.
         let is_early = verdict.has_token() && !pipeline.traffic.serves();
         if is_early {
             Box::pin(pipeline.traffic.await_services()).await;

@@ -51,7 +51,7 @@ impl<P: Planner> Planner for Arc<P> {
 pub struct Head<'a> {
     pub target: &'a Fqmn,
     pub origin: &'a Layer,
-    /// The bytes that the body has at least.
+    /// A lower bound for the body's length, in bytes.
     pub length: u64,
 }
 
@@ -66,7 +66,7 @@ pub struct CheckedHead {
 
 /// A check of a whole body, which runs after the request is authorized and before it is dispatched.
 pub struct BodyCheck {
-    /// The bytes that it processes at most.
+    /// The maximum number of bytes that the check processes.
     pub bytes: usize,
     pub run: Box<dyn FnOnce() -> Result<(), Refusal> + Send + Sync>,
 }
@@ -99,7 +99,7 @@ pub enum Role {
 
 /// An admitted request.
 pub struct Request<'a> {
-    /// Has no subject yet, and the route's timeout as its time.
+    /// The call. Its `subject` is still empty, and its `time_left` is the route's timeout.
     pub call: &'a Call<'a>,
     pub secrets: &'a Secrets,
     /// The id of a shared door's user.
@@ -209,7 +209,7 @@ pub trait Work: Send {
 /// Work in progress. The pipeline drops it at the deadline.
 pub type Running<'a> = BoxFuture<'a, Result<Outcome, JournalError>>;
 
-/// What work may use.
+/// The inputs and resources of running [`Work`].
 pub struct Context<'a, 'p> {
     pub call: &'a Call<'a>,
     /// The memory that the response is charged to.

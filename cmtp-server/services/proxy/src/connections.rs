@@ -153,7 +153,7 @@ impl Connections {
             self.upstreams().into_iter().filter(is_untried).collect()
         };
         while let Some(upstream) = untried.pop_front() {
-            // Its address has left the name during an earlier attempt, and may be another server's now.
+            // DNS dropped this address during an earlier attempt, and another server may have it now.
             if upstream.is_retired() {
                 untried = untried_now(&tried);
                 continue;
@@ -272,7 +272,7 @@ impl Lease {
 
     /// Finishes an upload, or returns the connection to the pool. `body` must have been read to the end.
     pub(super) async fn release(self, body: Incoming) -> Result<(), HttpFailure> {
-        // It would keep an HTTP/2 connection open.
+        // Drop the body, which would keep an HTTP/2 connection open.
         drop(body);
         if let Some(success) = self.success {
             success.confirm().await?;

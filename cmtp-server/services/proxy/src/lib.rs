@@ -387,7 +387,7 @@ impl HttpService {
         {
             headers.entry(binding::USER_HEADER).or_insert(user);
         }
-        // The listener's connection has the address of each anonymous caller, but a separate door's has not.
+        // The HTTPS listener passes on each anonymous caller's address. A separate door does not.
         let is_known = user != Some(DoorUser::ANONYMOUS) || request.is_in_node;
         let owner = is_known.then(|| self.owners.hash_one((origin.actor.0, user, request.address)));
         let request = HttpRequest {

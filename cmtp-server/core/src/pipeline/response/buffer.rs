@@ -368,7 +368,7 @@ impl MessageBuffer {
         self.first_unrecorded = self.chain.length();
         self.cores.clear();
         self.masking.iter_mut().for_each(|it| it.frames.clear());
-        // A new buffer, so that an idle call does not keep that of its largest piece.
+        // Replace the buffer, so that an idle call does not retain the memory of its largest piece.
         self.own_copy.iter_mut().for_each(|copy| *copy = BytesMut::new());
     }
 
