@@ -110,8 +110,14 @@ impl Drop for Account {
 impl Account {
     pub fn new(address: IpAddr, connected: Arc<AtomicU64>) -> Self {
         connected.fetch_add(1, Ordering::Relaxed);
-        let (held, connections, offload, read_turn) = Default::default();
-        Self { address, held, connected, connections, offload, read_turn }
+        Self {
+            address,
+            held: Default::default(),
+            connected,
+            connections: Default::default(),
+            offload: Default::default(),
+            read_turn: Default::default(),
+        }
     }
 
     /// Whether no other address is connected.
