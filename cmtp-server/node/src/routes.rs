@@ -13,7 +13,7 @@ use cmtp_server_core::config::{
 use cmtp_server_core::routes::{Route, Routes};
 use cmtp_server_core::service::Services;
 use cmtp_server_core::service::adapter::Adapter;
-use cmtp_server_core::service::plan::{Endpoint, Plan, Planner, Request, Role};
+use cmtp_server_core::service::plan::{Endpoint, Plan, PlanRequest, Planner, Role};
 use cmtp_server_core::upstream::nats;
 use cmtp_server_proxy::{HttpService, UpstreamMetrics};
 use cmtp_server_store::node_keys::NodeKeys;
@@ -246,7 +246,7 @@ fn role_of(route: &RouteConfig) -> Role {
 struct Unopened;
 
 impl Planner for Unopened {
-    fn plan(&self, _request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, _request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let detail = "the cluster's leader cannot open this route; its log has the cause";
         Err(Refusal::unavailable(detail).without_effect())
     }

@@ -29,7 +29,7 @@ use crate::pipeline::stops::StopSignal;
 use crate::pipeline::stream::{STOPPING, is_open_ended};
 use crate::routes::Route;
 use crate::service::plan::{
-    BodyCheck, Context, Handling, OnStop, Outcome, Plan, Request, Role, Work,
+    BodyCheck, Context, Handling, OnStop, Outcome, Plan, PlanRequest, Role, Work,
 };
 use crate::service::{Call, Dispatched};
 
@@ -87,7 +87,7 @@ impl<'a> Exchange<'a, '_> {
         }
         self.response.set_journal_mode(route.journal);
         targets.judged().check_user()?;
-        let plan = route.service.planner.plan(&Request {
+        let plan = route.service.planner.plan(&PlanRequest {
             call: &self.call(targets, route.timeout),
             secrets: self.secrets,
             door_user: targets.user().map(User::id),

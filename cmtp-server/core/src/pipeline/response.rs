@@ -51,7 +51,7 @@ pub(crate) struct ResponseBuilder<'a> {
     pub(crate) origin: &'a Layer,
     origin_hash: Digest,
     /// Set if a peer forwarded the request.
-    served: Option<Served<'a>>,
+    served: Option<PeerLayers<'a>>,
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
@@ -86,7 +86,7 @@ pub(crate) struct ResponseBuilder<'a> {
 }
 
 /// The peer's part of a forwarded request.
-struct Served<'a> {
+struct PeerLayers<'a> {
     /// The admit and forward layers.
     layers: [&'a Layer; 2],
     /// The hash of the forward layer.
@@ -176,7 +176,7 @@ impl<'a> ResponseBuilder<'a> {
         for layer in layers {
             self.message.begin(layer, true)?;
         }
-        self.served = Some(Served { layers, head: self.message.chain.head(), holds_id: false });
+        self.served = Some(PeerLayers { layers, head: self.message.chain.head(), holds_id: false });
         (self.opcode, self.mode) = (inner, JournalMode::WAL);
         Ok(())
     }

@@ -8,7 +8,7 @@ use cmtp_spec::{BusAuth, Status};
 
 use crate::service::fields;
 use crate::service::plan::{
-    Context, Endpoint, Handling, Plan, Planner, Request, Role, Running, Work,
+    Context, Endpoint, Handling, Plan, PlanRequest, Planner, Role, Running, Work,
 };
 use crate::service::{Reply, Service};
 use crate::telemetry::ClientSpan;
@@ -31,7 +31,7 @@ impl Adapter {
 }
 
 impl Planner for Adapter {
-    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, &PlanRequest { call, .. }: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         fields::check_plain(call)?;
         let dispatch = match self.service.bus_auth() {
             BusAuth::LOCAL => None,

@@ -29,7 +29,7 @@ use crate::service::{BoxFuture, Call, Reply};
 pub trait Planner: Send + Sync {
     /// Checks a request and decides how it runs, without any effect. An error is a rejection in the
     /// dispatch layer.
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal>;
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal>;
 
     /// [HTP-44] Makes those checks of [`Self::plan`] that need no body, before a large one is read.
     fn check_head(&self, _head: &Head<'_>) -> Result<CheckedHead, Refusal> {
@@ -38,7 +38,7 @@ pub trait Planner: Send + Sync {
 }
 
 impl<P: Planner> Planner for Arc<P> {
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         P::plan(self, request)
     }
 
@@ -97,8 +97,8 @@ pub enum Role {
     Stored,
 }
 
-/// An admitted request.
-pub struct Request<'a> {
+/// An admitted request, as a [`Planner`] gets it.
+pub struct PlanRequest<'a> {
     /// The call. Its `subject` is still empty, and its `time_left` is the route's timeout.
     pub call: &'a Call<'a>,
     pub secrets: &'a Secrets,

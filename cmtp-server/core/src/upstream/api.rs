@@ -16,7 +16,7 @@ use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 
 pub use self::values::SkippedValues;
 use crate::config::{ApiSettings, ClientAddress, IdempotencyKey};
-use crate::service::plan::{Bodies, Handling, OnStop, Request};
+use crate::service::plan::{Bodies, Handling, OnStop, PlanRequest};
 use crate::upstream::api::identified::UserHeader;
 use crate::upstream::api::values::ValueFields;
 use crate::upstream::fields::{bad, literal};
@@ -122,7 +122,7 @@ impl Api {
     pub fn add_headers(
         &self,
         headers: &mut HeaderMap,
-        request: &Request<'_>,
+        request: &PlanRequest<'_>,
         address: Option<IpAddr>,
     ) -> Result<(), Refusal> {
         let value = |text: &str| text.parse().map_err(|_not_ascii| bad("invalid header value"));
@@ -172,9 +172,9 @@ impl Api {
     fn own_idempotency_key(
         &self,
         sent: Option<&HeaderValue>,
-        request: &Request<'_>,
+        request: &PlanRequest<'_>,
     ) -> Option<String> {
-        let Request { call, door_user, is_in_node, .. } = *request;
+        let PlanRequest { call, door_user, is_in_node, .. } = *request;
         let setting = self.settings.idempotency_key;
         match sent {
             Some(key) if !setting.passes(is_in_node) => {
@@ -193,7 +193,12 @@ impl Api {
     }
 
     /// [HTP-39] Tells the service the client's address, if the route asks for it.
-    fn pass_address(&self, headers: &mut HeaderMap, request: &Request<'_>, named: Option<IpAddr>) {
+    fn pass_address(
+        &self,
+        headers: &mut HeaderMap,
+        request: &PlanRequest<'_>,
+        named: Option<IpAddr>,
+    ) {
         let value = |address: Option<IpAddr>| HeaderValue::try_from(address?.to_string()).ok();
         let address = match self.settings.client_address {
             ClientAddress::Hidden => return,
@@ -214,7 +219,7 @@ impl Api {
 
 /// [HTP-39] Returns the client's address: the one that a shared door names, or that of any other
 /// caller's connection.
-pub fn client_address(request: &Request<'_>) -> Result<Option<IpAddr>, Refusal> {
+pub fn client_address(request: &PlanRequest<'_>) -> Result<Option<IpAddr>, Refusal> {
     match (literal(request.call.origin, binding::HTTP_CLIENT)?, request.door_user) {
         (Some(named), Some(_)) => {
             named.parse().map(Some).map_err(|_syntax| bad("http-client is not an IP address"))

@@ -29,7 +29,7 @@ pub use self::plain::Plain;
 use crate::config;
 use crate::upstream::nats::endpoint::NatsEndpoint;
 use crate::upstream::nats::keys::KeyIssuer;
-use crate::upstream::nats::link::Link;
+use crate::upstream::nats::link::NatsLink;
 use crate::upstream::nats::links::Links;
 
 /// The node's connections to NATS. Clones share them.
@@ -58,7 +58,7 @@ impl Bus {
     }
 
     /// Returns the main link, which also carries key requests, cancellations and the audit stream.
-    pub fn main(&self) -> &Arc<Link> {
+    pub fn main(&self) -> &Arc<NatsLink> {
         &self.links.main
     }
 

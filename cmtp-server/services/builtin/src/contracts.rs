@@ -22,7 +22,7 @@ use cmtp_server_core::service::Reply;
 use cmtp_server_core::service::fields::check_plain;
 use cmtp_server_core::service::order::{Decided, Undecided, View};
 use cmtp_server_core::service::plan::{
-    self, Context, Handling, Outcome, Plan, Planner, Reader, Running, Work,
+    Context, Handling, Outcome, Plan, PlanRequest, Planner, Reader, Running, Work,
 };
 use cmtp_server_store::journal::{Follower, JournalError};
 use cmtp_server_store::refusal::Refusal;
@@ -156,7 +156,7 @@ impl Assembly {
 pub struct AssemblyService(pub Arc<Assembly>);
 
 impl Planner for AssemblyService {
-    fn plan(&self, &plan::Request { call, .. }: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, &PlanRequest { call, .. }: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         let mut plan = match call.target.is_write() {
             true => Plan::new(Execution(&self.0), Handling::default()),

@@ -4,7 +4,9 @@ use cmtp_codec::http::{ApiDescription, ApiName, Look, RouteDescription};
 use cmtp_server_core::access::looks::LookRule;
 use cmtp_server_core::config::Config;
 use cmtp_server_core::service::Reply;
-use cmtp_server_core::service::plan::{Context, Handling, Plan, Planner, Request, Running, Work};
+use cmtp_server_core::service::plan::{
+    Context, Handling, Plan, PlanRequest, Planner, Running, Work,
+};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{BusAuth, Status, binding};
 
@@ -34,7 +36,7 @@ impl Looks {
 }
 
 impl Planner for Looks {
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let origin = request.call.origin;
         // [LOK-2] A node MUST reject every other caller.
         let look = Look::of(origin).filter(|_| request.is_in_node);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use cmtp_server_core::service::fields::{AFTER, check_plain, text};
 use cmtp_server_core::service::order::{View, prefix_end, unreadable};
-use cmtp_server_core::service::plan::{Context, Handling, Plan, Planner, Reader, Request};
+use cmtp_server_core::service::plan::{Context, Handling, Plan, PlanRequest, Planner, Reader};
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::clock;
 use cmtp_server_store::index::Index;
@@ -72,7 +72,10 @@ impl Registrar {
 }
 
 impl Planner for Registrar {
-    fn plan(&self, &Request { call, names, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(
+        &self,
+        &PlanRequest { call, names, .. }: &PlanRequest<'_>,
+    ) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         Ok(if call.target.is_write() {
             Plan::sequenced(write::command(call, names))

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use cmtp_codec::{Field, Fqmn};
 use cmtp_server_core::service::fields::{self, is_below, number};
 use cmtp_server_core::service::order::{Command, View, key};
-use cmtp_server_core::service::plan::{Context, Plan, Planner, Reader, Request};
+use cmtp_server_core::service::plan::{Context, Plan, PlanRequest, Planner, Reader};
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::clock;
 use cmtp_server_store::journal::Follower;
@@ -81,7 +81,7 @@ impl State {
         self.values.forget(entry, key);
     }
 
-    fn command(&self, request: &Request<'_>) -> Result<Box<dyn Command>, Refusal> {
+    fn command(&self, request: &PlanRequest<'_>) -> Result<Box<dyn Command>, Refusal> {
         match is_batch(request.call.origin)? {
             true => Ok(Box::new(Batch::read(self, request)?)),
             false => Ok(Box::new(Put::read(self, request)?)),
@@ -132,7 +132,7 @@ impl State {
 }
 
 impl Planner for State {
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let call = request.call;
         fields::check_unique(call.origin)?;
         check_whole(call.target, call.origin)?;

@@ -57,7 +57,7 @@ use cmtp_server_core::service::Call;
 use cmtp_server_core::service::fields::{NOT_AN_API, check_not_expected};
 use cmtp_server_core::service::input::{DuplexKind, DuplexSettings};
 use cmtp_server_core::service::plan::{
-    self, CheckedHead, Handling, Head, Needs, OnStop, Plan, Planner,
+    CheckedHead, Handling, Head, Needs, OnStop, Plan, PlanRequest, Planner,
 };
 use cmtp_server_core::upstream::api::client_address;
 use cmtp_server_core::upstream::caller::ascii;
@@ -109,7 +109,7 @@ pub struct HttpService {
 }
 
 /// A caller's request in HTTP terms, checked but not yet sent.
-struct HttpRequest<'a> {
+struct HttpCall<'a> {
     service: &'a HttpService,
     connections: &'a Connections,
     is_repeatable: bool,
@@ -151,7 +151,7 @@ impl CallKind {
 }
 
 impl Planner for HttpService {
-    fn plan(&self, request: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let Call { target, origin, .. } = *request.call;
         check_not_expected(target, origin)?;
         let (mut request, readings) = self.prepare(request)?;
@@ -310,8 +310,8 @@ impl HttpService {
 
     /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
     /// it.
-    fn prepare(&self, request: &plan::Request<'_>) -> Result<(HttpRequest<'_>, Readings), Refusal> {
-        let plan::Request { call: &Call { target, origin, .. }, secrets, door_user: user, .. } =
+    fn prepare(&self, request: &PlanRequest<'_>) -> Result<(HttpCall<'_>, Readings), Refusal> {
+        let PlanRequest { call: &Call { target, origin, .. }, secrets, door_user: user, .. } =
             *request;
         let address = client_address(request)?;
         let mut headers = self.responses.filter.request(origin, secrets)?;
@@ -390,7 +390,7 @@ impl HttpService {
         // The HTTPS listener passes on each anonymous caller's address. A separate door does not.
         let is_known = user != Some(DoorUser::ANONYMOUS) || request.is_in_node;
         let owner = is_known.then(|| self.owners.hash_one((origin.actor.0, user, request.address)));
-        let request = HttpRequest {
+        let request = HttpCall {
             service: self,
             connections,
             // [HTP-14] A node MUST NOT repeat a `POST`, even as a read.

@@ -1,4 +1,4 @@
-//! The phases of an authorized call to an HTTP service. [`HttpRequest::call`] lists them.
+//! The phases of an authorized call to an HTTP service. [`HttpCall::call`] lists them.
 
 use std::mem;
 use std::sync::Arc;
@@ -29,9 +29,9 @@ use crate::response::RequestInfo;
 use crate::reuse::allows_reuse;
 use crate::upload::{StreamedBody, UnsentInput};
 use crate::websocket::Handshake;
-use crate::{CallKind, HttpRequest};
+use crate::{CallKind, HttpCall};
 
-impl Work for HttpRequest<'_> {
+impl Work for HttpCall<'_> {
     fn run<'a>(mut self: Box<Self>, context: Context<'a, '_>) -> Running<'a>
     where
         Self: 'a,
@@ -55,7 +55,7 @@ impl Work for HttpRequest<'_> {
     }
 }
 
-impl HttpRequest<'_> {
+impl HttpCall<'_> {
     /// Calls the service, and charges the connection and the response to the account of `budget`.
     async fn call(
         &mut self,

@@ -31,7 +31,7 @@ use crate::upstream::nats::replies::{PendingReply, Published, Received, Replies}
 use crate::upstream::nats::troubles::TroubleKind;
 
 /// A connection to NATS. Dropping it closes the connection.
-pub struct Link {
+pub struct NatsLink {
     state: Arc<LinkState>,
     _running: AbortOnDropHandle<()>,
 }
@@ -55,7 +55,7 @@ struct LinkState {
     keys: Option<Arc<KeyIssuer>>,
     prefix: String,
     replies: Arc<Replies>,
-    attempt: watch::Sender<Attempt>,
+    attempt: watch::Sender<ConnectAttempt>,
     /// Number of connections opened so far.
     connections: AtomicU64,
     /// Notified when the connection is lost or established.
@@ -77,7 +77,7 @@ struct LinkState {
 }
 
 /// The state of the latest connection attempt.
-enum Attempt {
+enum ConnectAttempt {
     Pending,
     Failed,
     Ready(Arc<Sender>),
@@ -87,10 +87,10 @@ enum Attempt {
 pub(super) struct SentRequest {
     pending: PendingReply,
     _sender: Arc<Sender>,
-    _link: Arc<Link>,
+    _link: Arc<NatsLink>,
 }
 
-impl Link {
+impl NatsLink {
     /// Starts connecting in the background.
     pub(super) fn open(settings: LinkSettings) -> Arc<Self> {
         settings.metrics.links.inc();
@@ -106,18 +106,18 @@ impl Link {
     }
 
     async fn sender(&self) -> Option<Arc<Sender>> {
-        if let Attempt::Ready(sender) = &*self.state.attempt.borrow()
+        if let ConnectAttempt::Ready(sender) = &*self.state.attempt.borrow()
             && sender.is_connected()
         {
             return Some(Arc::clone(sender));
         }
-        let has_ended = |attempt: &Attempt| match attempt {
-            Attempt::Pending => false,
-            Attempt::Failed => true,
-            Attempt::Ready(sender) => sender.is_connected(),
+        let has_ended = |attempt: &ConnectAttempt| match attempt {
+            ConnectAttempt::Pending => false,
+            ConnectAttempt::Failed => true,
+            ConnectAttempt::Ready(sender) => sender.is_connected(),
         };
         match &*self.state.attempt.subscribe().wait_for(has_ended).await.ok()? {
-            Attempt::Ready(sender) => Some(Arc::clone(sender)),
+            ConnectAttempt::Ready(sender) => Some(Arc::clone(sender)),
             _ => None,
         }
     }
@@ -148,7 +148,7 @@ impl Link {
     /// Returns whether `room` is on the connection that takes new requests.
     pub(super) fn is_current(&self, room: &Room) -> bool {
         let attempt = self.state.attempt.borrow();
-        matches!(&*attempt, Attempt::Ready(it) if Arc::ptr_eq(it, &room.sender) && it.is_connected())
+        matches!(&*attempt, ConnectAttempt::Ready(it) if Arc::ptr_eq(it, &room.sender) && it.is_connected())
     }
 
     /// Publishes a request of the route with these `subjects`. After an error, nothing is sent.
@@ -179,7 +179,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for NatsLink {
     fn drop(&mut self) {
         self.state.metrics.links.dec();
     }
@@ -196,7 +196,7 @@ impl LinkState {
             keys,
             replies: Arc::new(Replies::new(&prefix, metrics.clone())),
             prefix,
-            attempt: watch::Sender::new(Attempt::Pending),
+            attempt: watch::Sender::new(ConnectAttempt::Pending),
             connections: AtomicU64::new(0),
             changed: watch::Sender::new(()),
             is_inbox_denied: AtomicBool::new(false),
@@ -210,10 +210,10 @@ impl LinkState {
     }
 
     fn is_down(&self) -> bool {
-        matches!(*self.attempt.borrow(), Attempt::Failed)
+        matches!(*self.attempt.borrow(), ConnectAttempt::Failed)
     }
 
-    fn set_attempt(&self, attempt: Attempt) {
+    fn set_attempt(&self, attempt: ConnectAttempt) {
         self.attempt.send_replace(attempt);
         self.changed.send_replace(());
     }

@@ -9,15 +9,15 @@ use crate::upstream::nats::BusMetrics;
 use crate::upstream::nats::endpoint::NatsEndpoint;
 use crate::upstream::nats::isolation::{Lane, Subjects, isolate};
 use crate::upstream::nats::keys::KeyIssuer;
-use crate::upstream::nats::link::{Link, LinkSettings};
+use crate::upstream::nats::link::{LinkSettings, NatsLink};
 
 /// All links, and the routes that use them.
 pub(super) struct Links {
-    pub(super) main: Arc<Link>,
+    pub(super) main: Arc<NatsLink>,
     pub(super) endpoint: NatsEndpoint,
     pub(super) metrics: BusMetrics,
     /// The links of the other lanes that have routes.
-    isolated: Mutex<BTreeMap<Lane, Arc<Link>>>,
+    isolated: Mutex<BTreeMap<Lane, Arc<NatsLink>>>,
     routes: Mutex<HashMap<String, Weak<Subjects>>>,
 }
 
@@ -29,7 +29,7 @@ impl Links {
         metrics: BusMetrics,
     ) -> Arc<Self> {
         Arc::new_cyclic(|links| Self {
-            main: Link::open(LinkSettings {
+            main: NatsLink::open(LinkSettings {
                 lane: Lane::MAIN,
                 links: Weak::clone(links),
                 endpoint: endpoint.clone(),
@@ -58,7 +58,7 @@ impl Links {
     }
 
     /// Returns the link for the next request of a route. The main link replaces one that is down.
-    pub(super) fn link_of(&self, route: &Subjects) -> Arc<Link> {
+    pub(super) fn link_of(&self, route: &Subjects) -> Arc<NatsLink> {
         if route.lane() != Lane::MAIN
             && let Some(link) = self.isolated.lock().get(&route.lane())
             && !link.is_down()
@@ -79,7 +79,7 @@ impl Links {
         isolated.retain(|lane, _| used.contains(lane));
         for lane in used {
             isolated.entry(lane).or_insert_with(|| {
-                Link::open(LinkSettings {
+                NatsLink::open(LinkSettings {
                     lane,
                     links: Arc::downgrade(self),
                     endpoint: self.endpoint.clone(),

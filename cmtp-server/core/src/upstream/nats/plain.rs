@@ -20,8 +20,8 @@ use crate::config::{ApiSettings, Config, Destination, NamedSubjects, RouteConfig
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
 use crate::service::plan::{
-    CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, Planner, Request, Running,
-    Work,
+    CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, PlanRequest, Planner,
+    Running, Work,
 };
 use crate::service::{Call, Reply};
 use crate::telemetry::ClientSpan;
@@ -100,7 +100,7 @@ impl Plain {
 }
 
 impl Planner for Plain {
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let Call { target, origin, .. } = *request.call;
         check_not_expected(target, origin)?;
         let payload = payload_of(request.call)?;

@@ -7,7 +7,7 @@ use cmtp_codec::Field;
 use cmtp_codec::journal::Record;
 use cmtp_server_core::service::fields::{GROUP, VERB, check_plain, check_unique, text};
 use cmtp_server_core::service::order::{Command, Decision, View, key};
-use cmtp_server_core::service::plan::{Context, Plan, Planner, Reader, Request};
+use cmtp_server_core::service::plan::{Context, Plan, PlanRequest, Planner, Reader};
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::index::Row;
 use cmtp_server_store::journal::Follower;
@@ -108,7 +108,7 @@ impl Channels {
 }
 
 impl Planner for Channels {
-    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, &PlanRequest { call, .. }: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let is_for_group =
             || call.origin.fields().any(|it| [GROUP, VERB].contains(&it.name.as_str()));
         // [MSH-14] Groups do not take forwarded requests.

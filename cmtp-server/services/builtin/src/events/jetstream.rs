@@ -15,7 +15,7 @@ use bytes::Bytes;
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_server_core::config::AuditSettings;
-use cmtp_server_core::upstream::nats::link::Link;
+use cmtp_server_core::upstream::nats::link::NatsLink;
 use cmtp_server_core::upstream::nats::{AuditMetrics, Bus};
 use cmtp_server_store::journal::{EntryBytes, Follower};
 use cmtp_spec::{binding, limits};
@@ -29,7 +29,7 @@ use tokio::time::sleep;
 /// to 512, so a server that is 10 ms away keeps up with 50,000 entries per second.
 pub struct AuditStream {
     follower: Follower,
-    bus: Arc<Link>,
+    bus: Arc<NatsLink>,
     /// Changes when a connection is lost or made.
     link: watch::Receiver<()>,
     name: String,

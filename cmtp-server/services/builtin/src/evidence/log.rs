@@ -6,7 +6,7 @@ use std::time::Duration;
 use cmtp_codec::stamp::{Stamp, StampSubject};
 use cmtp_codec::{Digest, Entry};
 use cmtp_server_core::service::fields::check_plain;
-use cmtp_server_core::service::plan::{Handling, Plan, Planner, Request};
+use cmtp_server_core::service::plan::{Handling, Plan, PlanRequest, Planner};
 use cmtp_server_core::service::{Call, Reply, Service};
 use cmtp_server_store::journal::{Follower, unless_pruned};
 use cmtp_server_store::log::{LogError, TransparencyLog};
@@ -58,7 +58,7 @@ impl Service for LogService {
 }
 
 impl Planner for LogService {
-    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, &PlanRequest { call, .. }: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         let handling = Handling { only_waits: self.only_waits(call), ..Handling::default() };
         Ok(Plan::new(self as &dyn Service, handling))

@@ -10,7 +10,7 @@ use cmtp_codec::Digest;
 use cmtp_codec::stamp::StampFile;
 use cmtp_server_core::config::{Config, TimestampSettings};
 use cmtp_server_core::service::fields::check_plain;
-use cmtp_server_core::service::plan::{Bodies, Handling, Plan, Planner, Request};
+use cmtp_server_core::service::plan::{Bodies, Handling, Plan, PlanRequest, Planner};
 use cmtp_server_core::service::{Call, Reply, Service, arguments};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::Status;
@@ -80,7 +80,7 @@ impl Proofs {
 }
 
 impl Planner for Proofs {
-    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+    fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         if Wanted::of(request.call).is_none() {
             return self.log.plan(request);
         }

@@ -7,7 +7,7 @@ use cmtp_codec::{Field, Fqmn};
 use cmtp_server_core::service::Reply;
 use cmtp_server_core::service::fields::{BATCH, VERB, text};
 use cmtp_server_core::service::order::{Command, Decision, View, key};
-use cmtp_server_core::service::plan::Request;
+use cmtp_server_core::service::plan::PlanRequest;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{Opcode, Status};
 
@@ -28,7 +28,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn read(state: &State, request: &Request<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn read(state: &State, request: &PlanRequest<'_>) -> Result<Self, Refusal> {
         let call = request.call;
         check(call, &[], "set if_state_version on each key of the batch")?;
         if text(call.origin, TTL)?.is_some() {
@@ -82,7 +82,7 @@ impl Command for Batch {
 }
 
 /// Splits a parsed write into its target and its effect on the key.
-fn split(parsed: BatchWrite, request: &Request<'_>) -> (Fqmn, Write) {
+fn split(parsed: BatchWrite, request: &PlanRequest<'_>) -> (Fqmn, Write) {
     let BatchWrite { target, value, content_type, ttl, if_state_version, .. } = parsed;
     let value = value.map(|data| Value { data, content_type });
     let may_create = (request.may_create)(&target);

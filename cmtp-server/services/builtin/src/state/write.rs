@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cmtp_codec::{Field, Name};
 use cmtp_server_core::service::order::{Command, Decision, View, key};
-use cmtp_server_core::service::plan::Request;
+use cmtp_server_core::service::plan::PlanRequest;
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Status};
@@ -83,7 +83,7 @@ impl Write {
 }
 
 impl Put {
-    pub(crate) fn read(state: &State, request: &Request<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn read(state: &State, request: &PlanRequest<'_>) -> Result<Self, Refusal> {
         let call = request.call;
         let [if_match, if_none_match] = Preconditions::FIELDS;
         check(call, &["if-state-version", if_match, if_none_match], "use if-state-version")?;

@@ -12,10 +12,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::upstream::nats::isolation::Lane;
 use crate::upstream::nats::link::connection::Connection;
-use crate::upstream::nats::link::{Attempt, LinkState};
+use crate::upstream::nats::link::{ConnectAttempt, LinkState};
 
 /// The reason that a connection takes no more requests.
-enum Ending {
+enum Disconnect {
     /// The client has closed. If nothing explains the loss, this has the ID of its server.
     Closed(Option<String>),
     UrlChanged,
@@ -39,27 +39,27 @@ pub(super) async fn run(state: Arc<LinkState>) {
         loop {
             let ending = tokio::select! {
                 ending = state.serve(&mut connection, &url) => ending,
-                _changed = urls.changed() => Ending::UrlChanged,
+                _changed = urls.changed() => Disconnect::UrlChanged,
             };
             while draining.try_join_next().is_some() {}
             let replies = Arc::clone(&state.replies);
             match ending {
-                Ending::Closed(server) => {
+                Disconnect::Closed(server) => {
                     lost_server = server;
                     break;
                 }
-                Ending::UrlChanged => {
+                Disconnect::UrlChanged => {
                     draining.spawn(connection.drain(replies, Duration::ZERO));
                     break;
                 }
-                Ending::Replaced(next) => {
+                Disconnect::Replaced(next) => {
                     draining.spawn(connection.drain(replies, OVERLAP));
                     connection = *next;
                 }
             }
         }
         // New requests wait for the next attempt.
-        state.set_attempt(Attempt::Pending);
+        state.set_attempt(ConnectAttempt::Pending);
         sleep(with_jitter(RETRY_DELAY_MIN)).await;
     }
 }
@@ -74,20 +74,20 @@ impl LinkState {
                 Ok(connection) => return (connection, url),
                 Err(error) => self.on_connect_error(&error),
             }
-            self.set_attempt(Attempt::Failed);
+            self.set_attempt(ConnectAttempt::Failed);
             delay = (delay * 2).min(RETRY_DELAY_MAX);
             let _either = timeout(with_jitter(delay), urls.changed()).await;
         }
     }
 
     /// Uses `connection` for new requests until it closes or is replaced.
-    async fn serve(&self, connection: &mut Connection, url: &BusUrl) -> Ending {
+    async fn serve(&self, connection: &mut Connection, url: &BusUrl) -> Disconnect {
         let sender = Arc::clone(&connection.sender);
         let client = &sender.client;
         let server = connection.server.clone();
         let discover = || self.endpoint.discover(url, &server, &client.server_info());
         discover();
-        self.set_attempt(Attempt::Ready(Arc::clone(&sender)));
+        self.set_attempt(ConnectAttempt::Ready(Arc::clone(&sender)));
         let (is_shutting_down, mut notice) = watch::channel(false);
         // [NAT-28] After a notice, the connection stays in use until the next one is open.
         let replacement = async {
@@ -105,13 +105,13 @@ impl LinkState {
             }
         };
         let lost_server = tokio::select! {
-            next = replacement => return Ending::Replaced(next),
+            next = replacement => return Disconnect::Replaced(next),
             lost_server = self.follow(connection, &is_shutting_down) => lost_server,
             () = self.monitor(&sender) => None,
         };
         self.on_closed(&sender);
         discover();
-        Ending::Closed(lost_server)
+        Disconnect::Closed(lost_server)
     }
 
     /// Delivers the replies and handles the events of `connection` until its client closes. Returns the
@@ -128,7 +128,7 @@ impl LinkState {
             match event {
                 Event::Disconnected => {
                     is_loss_unexplained = !self.is_loss_expected();
-                    self.set_attempt(Attempt::Pending);
+                    self.set_attempt(ConnectAttempt::Pending);
                 }
                 Event::Connected => {
                     let before = server_id;
@@ -138,7 +138,7 @@ impl LinkState {
                         self.recover(connection, before == server_id).await;
                     }
                     is_shutting_down.send_replace(false);
-                    self.set_attempt(Attempt::Ready(Arc::clone(&sender)));
+                    self.set_attempt(ConnectAttempt::Ready(Arc::clone(&sender)));
                 }
                 Event::LameDuckMode => drop(is_shutting_down.send_replace(true)),
                 _ => {}
