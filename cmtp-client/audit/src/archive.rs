@@ -23,7 +23,7 @@ pub use crate::archive::error::ArchiveError;
 pub use crate::archive::head::{HeadBuilder, PartHead};
 pub use crate::archive::head_check::HeadCheck;
 pub use crate::archive::node::{ListedPart, NodeArchive};
-pub use crate::archive::part::{Part, Shelf};
+pub use crate::archive::part::{Part, PartKind};
 pub use crate::archive::reader::PartReader;
 pub use crate::archive::seek::{Seeker, Start};
 

@@ -22,7 +22,7 @@ mod uploader;
 use std::io;
 use std::ops::Range;
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, PartKind};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::journal::Commit;
 use cmtp_server_core::config::ConfigError;
@@ -146,7 +146,7 @@ fn write_part(
 ) -> Result<(), UploadError> {
     let (records, keys) = part.encode(&archive.did, commits);
     write_keys(archive, lease, part, keys)?;
-    let name = part.name(Shelf::Records);
+    let name = part.name(PartKind::Records);
     let records = bytes::Bytes::from(records);
     lease.check()?;
     // Without a condition, a request that arrives late could replace the part of a restored copy.
@@ -166,7 +166,7 @@ fn write_keys(
     part: Part,
     keys: Vec<u8>,
 ) -> Result<(), UploadError> {
-    let (name, keys) = (part.name(Shelf::Keys), bytes::Bytes::from(keys));
+    let (name, keys) = (part.name(PartKind::Keys), bytes::Bytes::from(keys));
     lease.check()?;
     // Without a condition, a request that arrives late could bring destroyed keys back.
     let written = match archive.keys.replace(&name, keys.clone(), None) {
@@ -189,10 +189,10 @@ fn write_keys(
 
 /// Deletes both objects of `part`.
 fn delete_part(archive: &NodeArchive, part: Part) -> Result<(), ArchiveError> {
-    for shelf in [Shelf::Records, Shelf::Keys] {
-        archive.bucket(shelf).delete([part.name(shelf)])?;
+    for kind in [PartKind::Records, PartKind::Keys] {
+        archive.bucket(kind).delete([part.name(kind)])?;
     }
-    let name = part.name(Shelf::Records);
+    let name = part.name(PartKind::Records);
     tracing::warn!(
         name,
         "deleted an object of the archive that is named like a part, but is not from this journal"

@@ -14,7 +14,7 @@ use crate::archive::Archive;
 use crate::archive::bucket::{Bucket, Listed};
 use crate::archive::error::ArchiveError;
 use crate::archive::head::{CommitPlace, PartHead};
-use crate::archive::part::{Part, Shelf};
+use crate::archive::part::{Part, PartKind};
 
 /// The archive of one node. A request fails if the storage does, or if an object is invalid.
 #[derive(Clone, Debug)]
@@ -132,38 +132,38 @@ impl NodeArchive {
     }
 
     /// Returns the bucket with one kind of object.
-    pub const fn bucket(&self, shelf: Shelf) -> &Bucket {
-        match shelf {
-            Shelf::Records => &self.records,
-            Shelf::Keys => &self.keys,
+    pub const fn bucket(&self, kind: PartKind) -> &Bucket {
+        match kind {
+            PartKind::Records => &self.records,
+            PartKind::Keys => &self.keys,
         }
     }
 
     /// Returns whether any part has keys.
     pub fn has_key_objects(&self) -> Result<bool, ArchiveError> {
-        let has = |is_recent: bool| Ok(!self.parts(Shelf::Keys, is_recent, 0)?.is_empty());
+        let has = |is_recent: bool| Ok(!self.parts(PartKind::Keys, is_recent, 0)?.is_empty());
         Ok(has(true)? || has(false)?)
     }
 
     /// Lists up to a page of the parts that end after entry `index`, in the order of their ends.
     pub fn parts(
         &self,
-        shelf: Shelf,
+        kind: PartKind,
         is_recent: bool,
         index: u64,
     ) -> Result<Vec<Part>, ArchiveError> {
-        Ok(self.listed_parts(shelf, is_recent, index)?.iter().map(|it| it.part).collect())
+        Ok(self.listed_parts(kind, is_recent, index)?.iter().map(|it| it.part).collect())
     }
 
     /// Like [`NodeArchive::parts`], with the facts of the listing.
     pub fn listed_parts(
         &self,
-        shelf: Shelf,
+        kind: PartKind,
         is_recent: bool,
         index: u64,
     ) -> Result<Vec<ListedPart>, ArchiveError> {
         let after = Part::last_name_until(index);
-        self.bucket(shelf).list_as(shelf.directory(is_recent), &after, Self::PAGE, |object| {
+        self.bucket(kind).list_as(kind.directory(is_recent), &after, Self::PAGE, |object| {
             ListedPart::parse(object, is_recent)
         })
     }
@@ -174,21 +174,21 @@ impl NodeArchive {
         let own =
             |object: Listed<'_>| Part::parse(object.name, false).filter(Part::has_possible_length);
         // A stray object may have the name of a part that ends first.
-        let parts = self.records.list_as(Shelf::Records.directory(false), &after, 4, own)?;
+        let parts = self.records.list_as(PartKind::Records.directory(false), &after, 4, own)?;
         Ok(parts.into_iter().find(|it| it.contains(index)))
     }
 
-    /// Deletes the stray objects that would hide the parts on `shelf` from a listing.
-    pub fn uncover_parts(&self, shelf: Shelf) -> Result<(), ArchiveError> {
-        [true, false].into_iter().try_for_each(|it| self.bucket(shelf).uncover(shelf.directory(it)))
+    /// Deletes the stray objects that would hide the parts of `kind` from a listing.
+    pub fn uncover_parts(&self, kind: PartKind) -> Result<(), ArchiveError> {
+        [true, false].into_iter().try_for_each(|it| self.bucket(kind).uncover(kind.directory(it)))
     }
 
     /// Deletes the stray objects that would hide this node or its parts from a listing, as far as the storage
     /// allows that.
     pub fn uncover(&self) {
-        for (shelf, nodes) in [Shelf::Records, Shelf::Keys].into_iter().zip(&self.nodes) {
+        for (kind, nodes) in [PartKind::Records, PartKind::Keys].into_iter().zip(&self.nodes) {
             let _or_next_time =
-                [nodes.uncover(""), self.bucket(shelf).uncover(""), self.uncover_parts(shelf)];
+                [nodes.uncover(""), self.bucket(kind).uncover(""), self.uncover_parts(kind)];
         }
         let _or_next_time = [Part::HEADS, Part::SUMMARIES].map(|it| self.records.uncover(it));
     }
@@ -196,17 +196,17 @@ impl NodeArchive {
     /// Reads a part. Returns `None` if an object is missing.
     pub fn read(&self, part: Part) -> Result<Option<Vec<Commit>>, ArchiveError> {
         // [ARC-5] Keys are destroyed before their records are emptied, so they are read afterwards.
-        let name = part.name(Shelf::Records);
+        let name = part.name(PartKind::Records);
         let Some(records) = self.records.get_part(&name)? else { return Ok(None) };
         let keys =
-            self.reads_keys.then(|| self.keys.get_part(&part.name(Shelf::Keys))).transpose()?;
+            self.reads_keys.then(|| self.keys.get_part(&part.name(PartKind::Keys))).transpose()?;
         if matches!(keys, Some(None)) {
             return Ok(None);
         }
         let keys = keys.flatten().map(|keys| keys.bytes);
         let commits = part.decode(&self.did, &records.bytes, keys.as_deref());
         commits.map(Some).ok_or_else(|| match part.decode(&self.did, &records.bytes, None) {
-            Some(_) => self.keys.damaged(&part.name(Shelf::Keys), "the part's keys are damaged"),
+            Some(_) => self.keys.damaged(&part.name(PartKind::Keys), "the part's keys are damaged"),
             None => self.records.damaged(&name, "the part is damaged"),
         })
     }
@@ -289,7 +289,7 @@ impl NodeArchive {
         let CommitPlace { part, entries, bytes } = place;
         let part = Part { first: part.start, end: part.end, is_recent: false };
         // [ARC-5] As for a whole part, the keys are read afterwards.
-        let records = self.records.get_range(&part.name(Shelf::Records), bytes.clone())?;
+        let records = self.records.get_range(&part.name(PartKind::Records), bytes.clone())?;
         let mut commit = Commit::decode(records.slice(framed(&records, 0)?))?;
         let is_expected =
             *entries == (commit.first..commit.first.checked_add(commit.pieces.len() as u64)?);
@@ -297,7 +297,7 @@ impl NodeArchive {
             |index: u64| index.checked_sub(part.first)?.checked_mul(EncryptionKeys::LENGTH as u64);
         let keys = offset(entries.start)?..offset(entries.end).filter(|_| is_expected)?;
         let keys = if self.reads_keys {
-            self.keys.get_range(&part.name(Shelf::Keys), keys)?
+            self.keys.get_range(&part.name(PartKind::Keys), keys)?
         } else {
             bytes::Bytes::new()
         };
@@ -309,7 +309,7 @@ impl NodeArchive {
     pub fn first_time(&self, part: Part) -> Option<u64> {
         let start = (HEADER + PREFIX) as u64;
         // Every commit has these bytes, and its time among them.
-        let bytes = self.records.get_range(&part.name(Shelf::Records), start..start + 128)?;
+        let bytes = self.records.get_range(&part.name(PartKind::Records), start..start + 128)?;
         Some(Commit::decode_bare(bytes)?.0.time)
     }
 
@@ -355,7 +355,7 @@ impl NodeArchive {
         let mut next = entries.start;
         while next < entries.end {
             let start = next;
-            let mut parts = self.parts(Shelf::Records, false, next)?;
+            let mut parts = self.parts(PartKind::Records, false, next)?;
             parts.sort_by_key(|it| it.first);
             for part in parts {
                 if part.contains(next) {

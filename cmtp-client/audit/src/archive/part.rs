@@ -17,14 +17,14 @@ pub struct Part {
 
 /// One of the two objects of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shelf {
+pub enum PartKind {
     /// The commits, in which all keys are zeros.
     Records,
     /// The keys.
     Keys,
 }
 
-impl Shelf {
+impl PartKind {
     pub(super) const fn directory(self, is_recent: bool) -> &'static str {
         match (self, is_recent) {
             (Self::Records, false) => "records",
@@ -42,8 +42,8 @@ impl Part {
     pub(crate) const SUMMARIES: &'static str = "summaries-3";
 
     /// Returns the name of its object. Names sort by `end`, so one listing finds the part of an entry.
-    pub fn name(self, shelf: Shelf) -> String {
-        format!("{}/{}", shelf.directory(self.is_recent), self.file_name())
+    pub fn name(self, kind: PartKind) -> String {
+        format!("{}/{}", kind.directory(self.is_recent), self.file_name())
     }
 
     /// Returns the name of its head, among the records.

@@ -4,7 +4,7 @@ use cmtp_codec::journal::Commit;
 
 use crate::archive::error::ArchiveError;
 use crate::archive::node::NodeArchive;
-use crate::archive::part::{Part, Shelf};
+use crate::archive::part::{Part, PartKind};
 
 /// A reader that remembers its last listing.
 #[derive(Clone, Debug)]
@@ -38,8 +38,9 @@ impl PartReader {
             let is_fresh = self.find(index).is_empty();
             if is_fresh {
                 // [ARC-3] A merged part exists before the recent ones go, so this order misses neither.
-                let recent = self.archive.parts(Shelf::Records, true, index)?;
-                self.listed = [self.archive.parts(Shelf::Records, false, index)?, recent].concat();
+                let recent = self.archive.parts(PartKind::Records, true, index)?;
+                self.listed =
+                    [self.archive.parts(PartKind::Records, false, index)?, recent].concat();
             }
             if self.listed.is_empty() {
                 return Ok(Vec::new());

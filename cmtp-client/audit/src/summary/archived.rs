@@ -2,7 +2,7 @@
 
 use cmtp_codec::journal::{Commit, EncryptionKeys};
 
-use crate::archive::{ArchiveError, NodeArchive, Part, Shelf};
+use crate::archive::{ArchiveError, NodeArchive, Part, PartKind};
 use crate::summary::{CallRow, Rows, SummaryBuilder, SummaryKey};
 
 impl NodeArchive {
@@ -23,7 +23,7 @@ impl NodeArchive {
             return Ok(None);
         }
         let Some(object) = self.records.get_signed(&part.summary_name())? else { return Ok(None) };
-        let Some(keys) = self.keys.get_signed(&part.name(Shelf::Keys))? else { return Ok(None) };
+        let Some(keys) = self.keys.get_signed(&part.name(PartKind::Keys))? else { return Ok(None) };
         let mut key = SummaryKey::new(part.first);
         key.add(&keys.bytes);
         let rows = key.decrypt(&mut object.bytes.to_vec(), &self.did.0);

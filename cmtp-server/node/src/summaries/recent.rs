@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use cmtp_client_audit::archive::{ArchiveError, ListedPart, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, ListedPart, NodeArchive, Part, PartKind};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::{Digest, PublicKey};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ type Commits = Arc<[Arc<Commit>]>;
 impl RecentParts {
     /// Lists them, and drops the cached parts that have been merged or changed.
     pub(super) fn list(archive: &NodeArchive) -> Result<Self, ArchiveError> {
-        let listed = archive.listed_parts(Shelf::Keys, true, 0)?;
+        let listed = archive.listed_parts(PartKind::Keys, true, 0)?;
         if let Some(cached) = CACHE.lock().get_mut(&archive.did) {
             let mut old = std::mem::take(&mut cached.parts);
             cached.parts.extend(listed.iter().filter_map(|it| old.remove_entry(&it.revision)));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, PartKind};
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, Erasure, Expiry, Hidden, Record};
 use serde::{Deserialize, Serialize};
 
@@ -113,7 +113,7 @@ impl Destruction {
     /// Destroys the keys in every part that has them, and then forgets them. A failed call can be repeated.
     pub fn apply(&mut self, archive: &NodeArchive) -> Result<(), UploadError> {
         if let Some(part) = self.apply_to_readable(archive)?.first() {
-            let url = archive.keys.below(&part.name(Shelf::Keys)).url().to_string();
+            let url = archive.keys.below(&part.name(PartKind::Keys)).url().to_string();
             return Err(ArchiveError::Frozen { url }.into());
         }
         self.0.clear();
@@ -127,7 +127,7 @@ impl Destruction {
     ) -> Result<Vec<Part>, UploadError> {
         let mut frozen = Vec::new();
         if !self.0.is_empty() {
-            archive.uncover_parts(Shelf::Keys)?;
+            archive.uncover_parts(PartKind::Keys)?;
         }
         self.0.sort_unstable_by_key(|run| *run.entries.start());
         // The last entry of each run and of all before it.
@@ -138,7 +138,7 @@ impl Destruction {
             let (mut index, mut done) = (0, BTreeSet::new());
             while let Some(next) = from(index).first() {
                 let parts =
-                    archive.parts(Shelf::Keys, is_recent, index.max(*next.entries.start()))?;
+                    archive.parts(PartKind::Keys, is_recent, index.max(*next.entries.start()))?;
                 let new =
                     Vec::from_iter(parts.into_iter().filter(|it| done.insert((it.end, it.first))));
                 let Some(last) = new.last() else { break };
@@ -187,7 +187,7 @@ fn destroy_keys(archive: &NodeArchive, part: Part, runs: &[Run]) -> Result<bool,
     if runs.is_empty() {
         return Ok(false);
     }
-    let name = part.name(Shelf::Keys);
+    let name = part.name(PartKind::Keys);
     let found = match archive.keys.get_part(&name) {
         // No node has written an object of that size.
         Err(ArchiveError::Damaged { .. }) => {
@@ -219,7 +219,7 @@ fn compact(archive: &NodeArchive, part: Part) -> Result<(), UploadError> {
         .filter(|it| it.hidden.keys == Hidden::EMPTIED.keys)
         .for_each(|it| it.hidden = Hidden::EMPTIED);
     if commits.iter().map(Commit::size).sum::<usize>() * 4 <= size * 3 {
-        archive.records.put(&part.name(Shelf::Records), part.encode(&archive.did, commits).0)?;
+        archive.records.put(&part.name(PartKind::Records), part.encode(&archive.did, commits).0)?;
     }
     Ok(())
 }

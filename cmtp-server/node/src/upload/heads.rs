@@ -1,6 +1,6 @@
 //! [ARC-20] Writes the heads of an archive's merged parts, each from the previous one and the journal.
 
-use cmtp_client_audit::archive::{HeadBuilder, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{HeadBuilder, NodeArchive, Part, PartKind};
 use cmtp_codec::Entry;
 use cmtp_server_store::journal::{Follower, unless_pruned};
 
@@ -57,7 +57,7 @@ impl Heads {
         if next >= merged {
             return Ok(next);
         }
-        let parts = self.archive.parts(Shelf::Records, false, next)?;
+        let parts = self.archive.parts(PartKind::Records, false, next)?;
         let listed = self.archive.listed_heads(next, NodeArchive::PAGE)?;
         let heads = Vec::from_iter(listed.iter().map(|it| it.part));
         // A full page says nothing about later objects.

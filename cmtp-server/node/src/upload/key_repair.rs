@@ -1,6 +1,6 @@
 //! Keeps a damaged key of the journal from replacing the archive's good copy. No checksum covers the journal's keys.
 
-use cmtp_client_audit::archive::{NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{NodeArchive, Part, PartKind};
 use cmtp_codec::journal::{Commit, EncryptionKeys, Hidden, Record};
 
 use crate::upload::UploadError;
@@ -21,7 +21,7 @@ pub(super) fn repair_keys(
         if own.peek().is_none() {
             continue;
         }
-        let object = match archive.keys.get_part(&part.name(Shelf::Keys)) {
+        let object = match archive.keys.get_part(&part.name(PartKind::Keys)) {
             Err(error) if error.is_unreadable() => None,
             read => read?,
         };

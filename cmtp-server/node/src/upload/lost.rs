@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use cmtp_base::files::{Existing, directory_of, write_whole};
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind};
 
 use crate::upload::PARTS_PER_CALL;
 
@@ -42,7 +42,7 @@ impl LostEntries {
         for _ in 0..PARTS_PER_CALL {
             let Some(first) = ranges.first_mut() else { break };
             // Many small parts with the kept commits may end before the one that was put back.
-            let parts = archive.parts(Shelf::Records, false, first.start)?;
+            let parts = archive.parts(PartKind::Records, false, first.start)?;
             let Some(part) = parts.into_iter().rfind(|it| it.contains(first.start)) else { break };
             match archive.read(part) {
                 Ok(Some(_)) => first.start = part.end,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cmtp_client_audit::archive::{ListedPart, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ListedPart, NodeArchive, Part, PartKind};
 use cmtp_server_store::clock;
 
 use crate::upload::rewrite::Rewriter;
@@ -28,7 +28,7 @@ pub(super) enum Repaired {
 struct Faults {
     missing: Vec<Missing>,
     /// The objects in a cold storage class.
-    cold: Vec<(Shelf, Part)>,
+    cold: Vec<(PartKind, Part)>,
 }
 
 /// Entries that the archive lacks.
@@ -89,8 +89,8 @@ impl Repair {
         // A cold object may be served, as after a restore. With a fixed start, those would hide the others.
         let start = clock::now().checked_rem(faults.cold.len() as u64);
         faults.cold.rotate_left(start.and_then(|it| it.try_into().ok()).unwrap_or(0));
-        for (shelf, part) in faults.cold.into_iter().take(PARTS_PER_CALL) {
-            if archive.bucket(shelf).is_frozen(&part.name(shelf))? {
+        for (kind, part) in faults.cold.into_iter().take(PARTS_PER_CALL) {
+            if archive.bucket(kind).is_frozen(&part.name(kind))? {
                 rewriter.replace_frozen(part, tail)?;
                 repaired = Repaired::Frozen;
             }
@@ -112,20 +112,20 @@ impl Faults {
         own: OwnEntries<'_>,
     ) -> Result<(), UploadError> {
         let mut whole = tail.recent.clone();
-        for shelf in [Shelf::Records, Shelf::Keys] {
-            let listed = archive.listed_parts(shelf, true, 0)?;
+        for kind in [PartKind::Records, PartKind::Keys] {
+            let listed = archive.listed_parts(kind, true, 0)?;
             whole.retain(|part| listed.iter().any(|it| it.part == *part));
             let mut merged = Vec::new();
             for ListedPart { part, is_cold, .. } in listed {
                 if tail.recent.contains(&part) {
-                    self.cold.extend(is_cold.then_some((shelf, part)));
+                    self.cold.extend(is_cold.then_some((kind, part)));
                 } else if part.end <= tail.merged {
-                    merged.push(part.name(shelf));
-                } else if shelf == Shelf::Records {
+                    merged.push(part.name(kind));
+                } else if kind == PartKind::Records {
                     delete_if_stray(archive, part, own)?;
                 }
             }
-            archive.bucket(shelf).delete(merged)?;
+            archive.bucket(kind).delete(merged)?;
         }
         let halves = tail.recent.iter().filter(|part| !whole.contains(part));
         self.missing.extend(halves.copied().map(Missing::Half));
@@ -140,14 +140,14 @@ impl Faults {
         own: OwnEntries<'_>,
     ) -> Result<u64, UploadError> {
         let Range { start: mut next, end } = entries;
-        let mut list = |shelf| {
-            let listed = archive.listed_parts(shelf, false, next)?;
+        let mut list = |kind| {
+            let listed = archive.listed_parts(kind, false, next)?;
             let cold = listed.iter().filter(|it| it.is_cold && it.part.end <= end);
-            self.cold.extend(cold.map(|it| (shelf, it.part)));
+            self.cold.extend(cold.map(|it| (kind, it.part)));
             Ok::<_, UploadError>(Vec::from_iter(listed.iter().map(|it| it.part)))
         };
-        let mut records = list(Shelf::Records)?;
-        let mut keys = list(Shelf::Keys)?;
+        let mut records = list(PartKind::Records)?;
+        let mut keys = list(PartKind::Keys)?;
         // A full page says nothing about later parts.
         let full = [&records, &keys].into_iter().filter(|it| it.len() >= NodeArchive::PAGE);
         let until = full.filter_map(|it| Some(it.last()?.end - 1)).fold(end, u64::min);

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use cmtp_client_audit::archive::{NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{NodeArchive, Part, PartKind};
 use cmtp_codec::journal::{Commit, EncryptionKeys};
 use cmtp_server_store::journal::{Follower, unless_pruned};
 
@@ -69,8 +69,8 @@ impl Rewriter {
 
     /// [PRU-9] Like [`Rewriter::replace`], for a part with pruned entries. Its records are their only copy.
     fn replace_pruned(&mut self, part: Part, tail: &Tail) -> Result<bool, UploadError> {
-        let name = part.name(Shelf::Keys);
-        if !self.archive.parts(Shelf::Records, part.is_recent, part.first)?.contains(&part) {
+        let name = part.name(PartKind::Keys);
+        if !self.archive.parts(PartKind::Records, part.is_recent, part.first)?.contains(&part) {
             if !part.is_recent {
                 self.lost.add(part.first..part.end);
             }

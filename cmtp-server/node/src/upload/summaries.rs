@@ -1,6 +1,6 @@
 //! [LOK-13] Writes the summaries of an archive's merged parts, and replaces those that an erasure has outdated.
 
-use cmtp_client_audit::archive::{ListedPart, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ListedPart, NodeArchive, Part, PartKind};
 use cmtp_server_store::journal::Follower;
 
 use crate::upload::{Lease, PARTS_PER_CALL, UploadError, part_of, read_part};
@@ -52,7 +52,7 @@ impl PartSummaries {
         if next >= merged {
             return Ok((merged, 0));
         }
-        let keys = self.archive.listed_parts(Shelf::Keys, false, next)?;
+        let keys = self.archive.listed_parts(PartKind::Keys, false, next)?;
         let summaries = self.archive.listed_summaries(next)?;
         // A full page says nothing about later objects.
         let ends =

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 
-use cmtp_client_audit::archive::{ListedPart, NodeArchive, Shelf};
+use cmtp_client_audit::archive::{ListedPart, NodeArchive, PartKind};
 use cmtp_codec::Digest;
 use cmtp_server_store::clock;
 use serde::{Deserialize, Serialize};
@@ -124,7 +124,7 @@ impl Sweep {
 
     /// Returns the start of the following page, which is 0 after the last.
     fn compare_page(&mut self, step: &mut Step) -> Result<u64, UploadError> {
-        step.archive.uncover_parts(Shelf::Keys)?;
+        step.archive.uncover_parts(PartKind::Keys)?;
         let mut next = step.compare_page(&mut self.clean.recent, true, 0)?;
         while next > 0 {
             next = step.compare_page(&mut self.clean.recent, true, next)?;
@@ -141,7 +141,7 @@ impl Step<'_> {
         is_recent: bool,
         after: u64,
     ) -> Result<u64, UploadError> {
-        let page = self.archive.listed_parts(Shelf::Keys, is_recent, after)?;
+        let page = self.archive.listed_parts(PartKind::Keys, is_recent, after)?;
         // Two parts may have the same end.
         let next = page.get(NodeArchive::PAGE - 1).map(|last| (last.part.end - 1).max(after + 1));
         let listed = Vec::from_iter(page.chunks(GROUP_SIZE).map(|it| (it[0].part.end, it)));

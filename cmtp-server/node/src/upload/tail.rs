@@ -1,6 +1,6 @@
 //! The end of an archive, to which parts are added.
 
-use cmtp_client_audit::archive::{NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{NodeArchive, Part, PartKind};
 use cmtp_codec::journal::Commit;
 
 use crate::upload::{
@@ -23,7 +23,7 @@ impl Tail {
         size: u64,
         own: OwnEntries<'_>,
     ) -> Result<Self, UploadError> {
-        let recent = archive.parts(Shelf::Records, true, 0)?;
+        let recent = archive.parts(PartKind::Records, true, 0)?;
         // [ARC-12] A part that would move the end, or replace another, must be more than a name.
         let is_doubtful = |part: Part, recent: &[Part]| {
             let overlaps = |it: &Part| *it != part && it.first < part.end && part.first < it.end;
@@ -67,22 +67,22 @@ impl Tail {
         lease: &Lease,
         size: u64,
     ) -> Result<(), UploadError> {
-        for shelf in [Shelf::Records, Shelf::Keys] {
-            let mut unused = archive.parts(shelf, true, 0)?;
+        for kind in [PartKind::Records, PartKind::Keys] {
+            let mut unused = archive.parts(kind, true, 0)?;
             unused.retain(|part| !self.recent.contains(part));
-            if shelf == Shelf::Keys {
+            if kind == PartKind::Keys {
                 let from = size.min(self.merged);
-                let whole = archive.parts(Shelf::Records, false, from)?;
+                let whole = archive.parts(PartKind::Records, false, from)?;
                 let is_listed =
                     |part: &Part| whole.len() < NodeArchive::PAGE || part.end > self.merged;
-                let keys = archive.parts(shelf, false, from)?.into_iter();
+                let keys = archive.parts(kind, false, from)?.into_iter();
                 unused.extend(keys.filter(|part| is_listed(part) && !whole.contains(part)));
             }
             // [ARC-18] The listing may have the parts of a copy that has taken over.
             if !unused.is_empty() {
                 lease.reread_claim()?;
             }
-            archive.bucket(shelf).delete(unused.iter().map(|part| part.name(shelf)))?;
+            archive.bucket(kind).delete(unused.iter().map(|part| part.name(kind)))?;
         }
         Ok(())
     }
@@ -104,8 +104,8 @@ impl Tail {
         }
         self.merged = part.end;
         let replaced = std::mem::take(&mut self.recent);
-        for shelf in [Shelf::Records, Shelf::Keys] {
-            archive.bucket(shelf).delete(replaced.iter().map(|part| part.name(shelf)))?;
+        for kind in [PartKind::Records, PartKind::Keys] {
+            archive.bucket(kind).delete(replaced.iter().map(|part| part.name(kind)))?;
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ fn last_merged(
 ) -> Result<Option<Part>, UploadError> {
     let mut last = None;
     loop {
-        let page = archive.parts(Shelf::Records, false, index)?;
+        let page = archive.parts(PartKind::Records, false, index)?;
         let Some(part) = page.into_iter().rfind(|it| !ignored.contains(it)) else {
             return Ok(last);
         };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartReader, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind, PartReader};
 use cmtp_codec::fleet::{NodeState, RosterNode};
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Entry};
@@ -79,8 +79,8 @@ impl<'a> NoteCheck<'a> {
         let Some((&first, &last)) = bounds.filter(|_| entries.values().any(is_note)) else {
             return Ok(false);
         };
-        let mut parts = archive.parts(Shelf::Records, true, first)?;
-        parts.extend(archive.parts(Shelf::Records, false, first)?);
+        let mut parts = archive.parts(PartKind::Records, true, first)?;
+        parts.extend(archive.parts(PartKind::Records, false, first)?);
         parts.retain(|it| it.first <= last);
         if parts.len() < 2 {
             return Ok(false);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind};
 use cmtp_client_audit::{Audit, AuditOptions};
 use cmtp_codec::Digest;
 use cmtp_codec::audit::Finding;
@@ -260,11 +260,11 @@ fn audit(archive: &NodeArchive) -> Result<Audited, FleetError> {
 /// Returns the text of `finding`, with the name of its part.
 fn describe(finding: &Finding, archive: &NodeArchive) -> Result<String, ArchiveError> {
     let Some(index) = finding.index else { return Ok(finding.to_string()) };
-    let parts = |is_recent| archive.parts(Shelf::Records, is_recent, index);
+    let parts = |is_recent| archive.parts(PartKind::Records, is_recent, index);
     let part = [parts(false)?, parts(true)?].concat().into_iter().find(|it| it.first <= index);
     let objects = part.map(|part| {
-        let url = |shelf| archive.bucket(shelf).below(&part.name(shelf)).url().to_string();
-        format!(" (in {} and {})", url(Shelf::Records), url(Shelf::Keys))
+        let url = |kind| archive.bucket(kind).below(&part.name(kind)).url().to_string();
+        format!(" (in {} and {})", url(PartKind::Records), url(PartKind::Keys))
     });
     Ok(format!("{finding}{}", objects.unwrap_or_default()))
 }

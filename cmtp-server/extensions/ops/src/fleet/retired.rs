@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, PartReader, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, PartKind, PartReader};
 use cmtp_codec::fleet::{ErasedEntries, NodeState, RosterNode};
 use cmtp_codec::journal::{Commit, Hidden, Record};
 use cmtp_codec::{Digest, PublicKey};
@@ -197,7 +197,7 @@ impl<'a> RetiredNode<'a> {
     /// one, with keys that are already destroyed in the recent parts.
     fn erase_late_merge(&mut self) -> Result<(), FleetError> {
         let merged =
-            self.archive.parts(Shelf::Keys, false, self.listed.size().saturating_sub(1))?;
+            self.archive.parts(PartKind::Keys, false, self.listed.size().saturating_sub(1))?;
         let last = merged.last().map(|part| part.first..part.end);
         let Some(last) = last.filter(|it| Some(it) != self.progress.last_merge.as_ref()) else {
             return Ok(());
@@ -306,18 +306,18 @@ impl<'a> RetiredNode<'a> {
         mut deadline: Instant,
         mut select: impl FnMut(&mut Selection, u64, &Record) -> Option<Vec<u64>>,
     ) -> Result<Stop, FleetError> {
-        for shelf in [Shelf::Records, Shelf::Keys] {
-            self.archive.uncover_parts(shelf)?;
+        for kind in [PartKind::Records, PartKind::Keys] {
+            self.archive.uncover_parts(kind)?;
         }
         let (mut parts, mut pieces) = (PartReader::new(self.archive.clone()), Vec::new());
         let mut signers = Signers::read(&self.archive, self.listed)?;
         let stop = 'parts: loop {
             let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
-                let keys = next_part(&self.archive, Shelf::Keys, pass.next)?;
+                let keys = next_part(&self.archive, PartKind::Keys, pass.next)?;
                 let end = keys.map_or(u64::MAX, |it| it.first).max(pass.next + 1);
                 // Missing keys may return, so only entries without any object need no erasure.
-                let records = next_part(&self.archive, Shelf::Records, pass.next)?;
+                let records = next_part(&self.archive, PartKind::Records, pass.next)?;
                 if let Some(part) = records.filter(|it| it.first < end) {
                     break Stop::Unreadable(part);
                 }
@@ -381,7 +381,7 @@ impl<'a> RetiredNode<'a> {
         let end = commits.last().map_or(0, |it| it.first + it.pieces.len() as u64);
         // The reader takes the first part in this order.
         for is_recent in [false, true] {
-            let parts = self.archive.parts(Shelf::Records, is_recent, first)?;
+            let parts = self.archive.parts(PartKind::Records, is_recent, first)?;
             if let Some(part) = parts.into_iter().find(|it| it.contains(first) && it.end == end) {
                 return Ok(part);
             }
@@ -423,22 +423,22 @@ impl<'a> RetiredNode<'a> {
     fn save(&self, stop: &Stop) -> Result<(), FleetError> {
         self.fleet.write_state(self.key, &Progress::name(&self.archive.did), &self.progress)?;
         let Stop::Unreadable(part) = stop else { return Ok(()) };
-        let keys = self.archive.keys.below(&part.name(Shelf::Keys));
+        let keys = self.archive.keys.below(&part.name(PartKind::Keys));
         let what = format!(
             "this object or its keys are missing or damaged, so erasure and retention wait; put it back, or give its calls up by deleting it and {}",
             keys.url()
         );
-        Err(self.archive.records.damaged(&part.name(Shelf::Records), what).into())
+        Err(self.archive.records.damaged(&part.name(PartKind::Records), what).into())
     }
 }
 
-/// Returns the first part on `shelf` with entry `index` or a later one.
+/// Returns the first part of `kind` with entry `index` or a later one.
 pub(super) fn next_part(
     archive: &NodeArchive,
-    shelf: Shelf,
+    kind: PartKind,
     index: u64,
 ) -> Result<Option<Part>, ArchiveError> {
-    let parts = |is_recent| archive.parts(shelf, is_recent, index);
+    let parts = |is_recent| archive.parts(kind, is_recent, index);
     Ok([parts(true)?, parts(false)?].concat().into_iter().min_by_key(|part| part.first))
 }
 

@@ -6,7 +6,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Instant;
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartReader, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind, PartReader};
 use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::RosterNode;
 use cmtp_codec::journal::Base;
@@ -185,8 +185,8 @@ fn directory_of(node: &PublicKey) -> String {
 
 /// Returns the next entry that may be readable, after one that is not.
 fn after_gap(archive: &NodeArchive, index: u64) -> Result<Option<u64>, ArchiveError> {
-    let records = next_part(archive, Shelf::Records, index)?;
-    let keys = next_part(archive, Shelf::Keys, index)?;
+    let records = next_part(archive, PartKind::Records, index)?;
+    let keys = next_part(archive, PartKind::Keys, index)?;
     let Some((records, keys)) = records.zip(keys) else { return Ok(None) };
     let both = records.first.max(keys.first);
     Ok(Some(if both > index { both } else { records.end }))

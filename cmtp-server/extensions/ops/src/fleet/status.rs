@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartReader, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind, PartReader};
 use cmtp_codec::Digest;
 use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
 use cmtp_server_node::fleet::{NodeReport, Pace, ReportObject, StandingOrder, open_erasures};
@@ -291,7 +291,7 @@ impl Fleet {
         {
             let archive = self.archive.node(listed.did);
             if matches!(archive.records.get(NodeArchive::CHECKPOINT), Ok(None))
-                && next_part(&archive, Shelf::Records, 0)?.is_none()
+                && next_part(&archive, PartKind::Records, 0)?.is_none()
             {
                 warnings.push(format!(
                     "the archive of {} (node {}) is lost with its {} entries, so an audit of the whole fleet says invalid; audit the other nodes with --node",

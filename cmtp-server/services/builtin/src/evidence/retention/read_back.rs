@@ -2,7 +2,7 @@
 
 use std::io;
 
-use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, Shelf};
+use cmtp_client_audit::archive::{ArchiveError, NodeArchive, Part, PartKind};
 use cmtp_server_store::journal::Follower;
 
 /// A reader of an archive's merged parts, in their order.
@@ -49,7 +49,7 @@ impl ReadBack {
             let own = journal.entries(first, archived.len())?;
             // A member of a cluster may not have the part's last entries yet.
             if !archived.starts_with(&own) {
-                let name = part.name(Shelf::Records);
+                let name = part.name(PartKind::Records);
                 let cause = self.archive.records.damaged(&name, "the part has other entries");
                 return Err(damaged(cause));
             }
