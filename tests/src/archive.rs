@@ -75,7 +75,7 @@ pub struct Maker {
 
 /// The content of an admit layer, including its policy decision.
 #[derive(Clone, Copy, Debug)]
-pub struct Judged<'a> {
+pub struct AdmitDecision<'a> {
     /// The requested target.
     pub target: &'static str,
     /// 200, or the status that the admit layer rejects with.
@@ -218,23 +218,24 @@ impl Maker {
     }
 
     /// Adds a message with this admission decision.
-    pub fn judged(&mut self, judged: &Judged<'_>) {
+    pub fn add_decision(&mut self, decision: &AdmitDecision<'_>) {
         self.serial += 1;
-        let mut message = Begun::new(self, judged.target);
-        let refuses = judged.status >= Status::BAD_REQUEST;
-        let mut fields = vec![Field::digest(FieldIndex::POLICY_DIGEST, judged.digest)];
-        fields
-            .extend(judged.named.map(|named| Field::bytes(FieldIndex::POLICIES, named.to_owned())));
-        let status = if refuses { judged.status } else { Status::NONE };
+        let mut message = Begun::new(self, decision.target);
+        let refuses = decision.status >= Status::BAD_REQUEST;
+        let mut fields = vec![Field::digest(FieldIndex::POLICY_DIGEST, decision.digest)];
+        fields.extend(
+            decision.named.map(|named| Field::bytes(FieldIndex::POLICIES, named.to_owned())),
+        );
+        let status = if refuses { decision.status } else { Status::NONE };
         message.layer_with(self, Step::ADMIT, status, fields);
-        if let Some(name) = judged.name {
+        if let Some(name) = decision.name {
             let resolved = Field::bytes(FieldIndex::RESOLVED, name.to_owned());
             message.layer_with(self, Step::RESOLVE, Status::NONE, vec![resolved]);
         }
         if refuses {
             return message.piece(self, EntryType::REFUSAL);
         }
-        message.layer(self, Step::SERVE, judged.status);
+        message.layer(self, Step::SERVE, decision.status);
         message.piece(self, EntryType::EXCHANGE);
     }
 

@@ -9,7 +9,7 @@ use cmtp_codec::http::ApiPath;
 use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Field, Layer, PolicyFiles, SigningKey};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
-use cmtp_tests::archive::{Judged, Maker, Plan};
+use cmtp_tests::archive::{AdmitDecision, Maker, Plan};
 use cmtp_tests::http::get;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
 use cmtp_tests::{Home, Node, OutputExt, reserve_port, size, until};
@@ -387,14 +387,17 @@ async fn audit_reevaluates_every_decision() {
 
 /// Builds the data directory of a node that records the set `noted`, if any, and then makes the
 /// decisions in `judged`.
-fn left_behind(noted: Option<&Policies>, judged: &[Judged<'_>]) -> (tempfile::TempDir, String) {
+fn left_behind(
+    noted: Option<&Policies>,
+    judged: &[AdmitDecision<'_>],
+) -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().expect("a folder");
     let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
     let mut maker = Maker::new(folder.path(), plan);
     if let Some(policies) = noted {
         maker.note(cmtp_spec::EntryType::POLICY, policies.note());
     }
-    judged.iter().for_each(|judged| maker.judged(judged));
+    judged.iter().for_each(|judged| maker.add_decision(judged));
     let did = maker.finish().node.to_string();
     (folder, did)
 }
@@ -407,7 +410,7 @@ fn audit_finds_groups_and_requests_after_their_removal() {
     files.insert("a.cedar", text.as_bytes().to_vec()).expect("a file");
     let policies = Policies::of(&files).expect("good policies");
     let named = Some("0xS:** editors");
-    let read = Judged {
+    let read = AdmitDecision {
         target: "0xS:a",
         status: Status::OK,
         digest: policies.digest(),
@@ -428,7 +431,7 @@ fn audit_finds_groups_and_requests_after_their_removal() {
         maker.note(cmtp_spec::EntryType::POLICY, policies.note());
         maker.change_team(add("editors"), 0);
         maker.change_team(change, seconds_later);
-        maker.judged(&read);
+        maker.add_decision(&read);
         let (exit, view) = audit(folder.path(), &maker.finish().node.to_string(), "journal");
         assert_eq!(exit, Some(expected), "{view:#}");
     }
@@ -467,7 +470,7 @@ fn audit_finds_a_set_that_is_used_after_its_replacement() {
             |maker, sets| {
                 maker.time += seconds * 1_000_000;
                 let named = Some("0xS:** all");
-                maker.judged(&Judged {
+                maker.add_decision(&AdmitDecision {
                     target: "0xS:a",
                     status: Status::OK,
                     digest: sets[0],
@@ -525,9 +528,10 @@ fn audit_finds_decisions_that_contradict_the_policies() {
     let policies = set(&format!("{READS}\n{NO_COLOR}"));
     let (digest, none) = (policies.digest(), Policies::none().digest());
     let (ok, no) = (Status::OK, Status::FORBIDDEN);
-    let read = |target, status, digest, named| Judged { target, status, digest, named, name: None };
+    let read =
+        |target, status, digest, named| AdmitDecision { target, status, digest, named, name: None };
     let named =
-        |target, named| Judged { name: Some(target), ..read("0xR:name", ok, digest, named) };
+        |target, named| AdmitDecision { name: Some(target), ..read("0xR:name", ok, digest, named) };
     let good = [
         read("0xS:echo", ok, digest, Some("0xS:** reads")),
         read("0xS:0x001:color", no, digest, Some("0xS:** no-color")),

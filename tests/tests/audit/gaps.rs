@@ -7,7 +7,7 @@ use cmtp_client::audit::{Audit, AuditOptions};
 use cmtp_codec::audit::read_report;
 use cmtp_codec::{Body, Digest, Layer, PolicyFiles, Salt};
 use cmtp_spec::{EntryType, Status, Step};
-use cmtp_tests::archive::{Archive, Judged, Maker, Plan};
+use cmtp_tests::archive::{AdmitDecision, Archive, Maker, Plan};
 use cmtp_tests::mesh::Counter;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Fixture, Home, Node, OutputExt, assert_has, copy, root};
@@ -346,7 +346,7 @@ fn set_with(more: &[(&str, &str)]) -> PolicyFiles {
 /// Adds a call that `set` has permitted.
 fn call_under(maker: &mut Maker, set: &PolicyFiles) {
     let named = Some("0xS:** all");
-    maker.judged(&Judged {
+    maker.add_decision(&AdmitDecision {
         target: "0xS:echo",
         status: Status::OK,
         digest: set.digest(),

@@ -50,7 +50,7 @@ impl Subject {
 #[derive(Debug)]
 pub(crate) struct Health {
     port: u16,
-    standings: Arc<Mutex<BTreeMap<Subject, Standing>>>,
+    states: Arc<Mutex<BTreeMap<Subject, SubjectState>>>,
     clocks: Arc<Mutex<Clocks>>,
     is_over: Arc<AtomicBool>,
     asking: Mutex<Option<JoinHandle<()>>>,
@@ -72,7 +72,7 @@ impl Clocks {
 }
 
 #[derive(Debug, Default)]
-struct Standing {
+struct SubjectState {
     is: bool,
     /// Start of the current mismatch with `/healthz`.
     wrong_since: Option<Instant>,
@@ -82,11 +82,11 @@ struct Standing {
 
 impl Health {
     pub(crate) fn watch(port: u16) -> Self {
-        let standings = Subject::ALL.map(|subject| (subject, Standing::default()));
-        let standings = Arc::new(Mutex::new(BTreeMap::from(standings)));
+        let states = Subject::ALL.map(|subject| (subject, SubjectState::default()));
+        let states = Arc::new(Mutex::new(BTreeMap::from(states)));
         let is_over = Arc::new(AtomicBool::new(false));
         let clocks = Arc::<Mutex<Clocks>>::default();
-        let (watched, ends) = (Arc::clone(&standings), Arc::clone(&is_over));
+        let (watched, ends) = (Arc::clone(&states), Arc::clone(&is_over));
         let kept = Arc::clone(&clocks);
         let asking = thread::spawn(move || {
             while !ends.load(Ordering::Relaxed) {
@@ -96,12 +96,12 @@ impl Health {
                 thread::sleep(Duration::from_millis(100));
             }
         });
-        Self { port, standings, clocks, is_over, asking: Mutex::new(Some(asking)) }
+        Self { port, states, clocks, is_over, asking: Mutex::new(Some(asking)) }
     }
 
     /// Records whether a condition is now true.
     pub(crate) fn set(&self, subject: Subject, is: bool) {
-        set(&self.standings, subject, is);
+        set(&self.states, subject, is);
     }
 
     /// Records the offset of the node's clock, in microseconds.
@@ -123,7 +123,7 @@ impl Health {
 
     /// Returns whether a condition is true.
     pub(crate) fn is(&self, subject: Subject) -> bool {
-        lock(&self.standings)[&subject].is
+        lock(&self.states)[&subject].is
     }
 
     /// Returns whether `/healthz` has nothing to report, apart from the clock.
@@ -139,22 +139,22 @@ impl Health {
         self.is_over.store(true, Ordering::Relaxed);
         let asking = lock(&self.asking).take();
         asking.expect("it ends once").join().expect("nothing was wrong");
-        let standings = lock(&self.standings);
-        for (subject, Standing { times, longest, .. }) in &*standings {
+        let states = lock(&self.states);
+        for (subject, SubjectState { times, longest, .. }) in &*states {
             println!("/healthz: {subject:?} {times} times, late by {longest:.1?} at most");
         }
-        standings.iter().all(|(subject, standing)| standing.longest < subject.patience())
+        states.iter().all(|(subject, state)| state.longest < subject.patience())
     }
 }
 
-fn set(standings: &Mutex<BTreeMap<Subject, Standing>>, subject: Subject, is: bool) {
-    let mut standings = lock(standings);
-    let standing = standings.get_mut(&subject).expect("each subject");
-    standing.times += u32::from(is && !standing.is);
-    standing.is = is;
+fn set(states: &Mutex<BTreeMap<Subject, SubjectState>>, subject: Subject, is: bool) {
+    let mut states = lock(states);
+    let state = states.get_mut(&subject).expect("each subject");
+    state.times += u32::from(is && !state.is);
+    state.is = is;
 }
 
-fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
+fn look(port: u16, states: &Mutex<BTreeMap<Subject, SubjectState>>) {
     let asked = Instant::now();
     let (head, text) = get(port, "/healthz").expect("/healthz is answered");
     assert!(asked.elapsed() < Duration::from_secs(2), "/healthz took {:?}", asked.elapsed());
@@ -172,17 +172,17 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
         words.any(|words| line.starts_with(words)) || line.ends_with(NO_SPACE)
     };
     assert!(text.lines().all(is_known), "{text}");
-    for (subject, standing) in &mut *lock(standings) {
+    for (subject, state) in &mut *lock(states) {
         let says = text.lines().any(|line| line.starts_with(subject.words()));
-        if says == standing.is {
-            standing.wrong_since = None;
+        if says == state.is {
+            state.wrong_since = None;
             continue;
         }
-        let wrong = standing.wrong_since.get_or_insert(asked).elapsed();
-        if wrong > subject.patience() && standing.longest <= subject.patience() {
-            println!("{subject:?} is {}, and for {wrong:.1?} /healthz says {text}", standing.is);
+        let wrong = state.wrong_since.get_or_insert(asked).elapsed();
+        if wrong > subject.patience() && state.longest <= subject.patience() {
+            println!("{subject:?} is {}, and for {wrong:.1?} /healthz says {text}", state.is);
         }
-        standing.longest = standing.longest.max(wrong);
+        state.longest = state.longest.max(wrong);
     }
 }
 
