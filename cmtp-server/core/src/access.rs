@@ -41,7 +41,7 @@ pub struct Iam {
 
 /// The reason that a previously verified token is no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lapse {
+pub(crate) enum InvalidToken {
     /// The key that signed it was replaced, or the settings of the peer that it stands for.
     KeyRetired,
     OutsideTimes,
@@ -56,7 +56,7 @@ impl Iam {
     }
 
     /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.
-    pub(crate) fn holds(&self, token: &Token, now: u64) -> Result<u64, Lapse> {
+    pub(crate) fn check_token(&self, token: &Token, now: u64) -> Result<u64, InvalidToken> {
         check_validity(&self.keys, &self.sessions, token, now)
     }
 
@@ -114,7 +114,7 @@ fn check_validity(
     sessions: &Sessions,
     token: &Token,
     now: u64,
-) -> Result<u64, Lapse> {
+) -> Result<u64, InvalidToken> {
     // [NKY-8] A token signed by a replaced key MUST be rejected, even on a connection that
     // presented it earlier.
     let is_current = match token.peer() {
@@ -122,14 +122,14 @@ fn check_validity(
         None => keys.with(|keys| token.has_current_key(keys, now)),
     };
     if !is_current {
-        return Err(Lapse::KeyRetired);
+        return Err(InvalidToken::KeyRetired);
     }
     // [QUI-13] [ADM-4] Expiry and revocation are checked on every request.
     if !token.is_valid_at(now) {
-        return Err(Lapse::OutsideTimes);
+        return Err(InvalidToken::OutsideTimes);
     }
     if sessions.is_revoked(token) {
-        return Err(Lapse::Revoked);
+        return Err(InvalidToken::Revoked);
     }
     Ok(token.expires_at())
 }

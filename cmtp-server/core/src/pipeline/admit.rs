@@ -149,10 +149,10 @@ impl Admission {
         now: u64,
     ) {
         let Ok(admitted) = &self.outcome else { return };
-        let refusal = if let Err(lapse) = iam.holds(&admitted.token, now) {
+        let refusal = if let Err(invalid) = iam.check_token(&admitted.token, now) {
             // [ADM-11] A 401 always counts as a rejection without a token, however late it comes.
             self.token_accepted = false;
-            reject_token(unauthenticated, lapse.into())
+            reject_token(unauthenticated, invalid.into())
         } else if let Err(refusal) = check_times_at_admission(origin, now) {
             refusal
         } else {

@@ -187,7 +187,7 @@ impl Credentials {
                 })?
             }
         };
-        iam.holds(&token, now)?;
+        iam.check_token(&token, now)?;
         Ok(token)
     }
 

@@ -85,7 +85,7 @@ impl Session {
     /// Whether the token needs no replacement yet.
     pub fn is_fresh(&self, pipeline: &Pipeline) -> bool {
         let now = clock::now();
-        now < self.due && pipeline.iam.holds(&self.token, now).is_ok()
+        now < self.due && pipeline.iam.check_token(&self.token, now).is_ok()
     }
 
     /// Whether the active policies admit the listener as a door of `api`.

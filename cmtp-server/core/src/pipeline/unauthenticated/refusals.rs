@@ -8,7 +8,7 @@ use std::fmt;
 
 use parking_lot::Mutex;
 
-use crate::access::Lapse;
+use crate::access::InvalidToken;
 use crate::access::sessions::SessionFault;
 use crate::access::token::TokenError;
 
@@ -75,12 +75,12 @@ impl From<TokenError> for Reason {
     }
 }
 
-impl From<Lapse> for Reason {
-    fn from(lapse: Lapse) -> Self {
-        match lapse {
-            Lapse::KeyRetired => Self::Token(TokenError::Retired),
-            Lapse::OutsideTimes => Self::OutsideTimes,
-            Lapse::Revoked => Self::Revoked,
+impl From<InvalidToken> for Reason {
+    fn from(invalid: InvalidToken) -> Self {
+        match invalid {
+            InvalidToken::KeyRetired => Self::Token(TokenError::Retired),
+            InvalidToken::OutsideTimes => Self::OutsideTimes,
+            InvalidToken::Revoked => Self::Revoked,
         }
     }
 }
