@@ -2,7 +2,7 @@
 //!
 //! The pipeline evaluates a request's head, and responds once the request is complete. `exchange.rs`
 //! lists the steps, which append layers to the request's hash chain. `admit.rs` checks the caller, which
-//! for HTTPS is the gateway. `judged.rs` checks the gateway's user against the policies in `access`.
+//! for HTTPS is the gateway. `user_authorizer.rs` checks the gateway's user against the policies in `access`.
 //! `dispatch.rs` runs the route's service, such as an API in `upstream`. `seal.rs` appends the outcome, and
 //! `response.rs` seals the chain and sends it with the journal's signed receipt.
 
@@ -23,7 +23,6 @@ mod forward;
 mod guests;
 pub(crate) mod handshake;
 pub mod in_node;
-mod judged;
 pub mod live;
 mod mask;
 pub mod metrics;
@@ -40,6 +39,7 @@ pub(crate) mod stops;
 pub mod stream;
 pub(crate) mod traffic;
 pub mod unauthenticated;
+mod user_authorizer;
 mod withhold;
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The admit step, which authenticates and authorizes a request: `cmtp-spec/spec/10-admission.md`.
 //!
-//! For HTTPS, the caller is the gateway. `judged.rs` checks its user.
+//! For HTTPS, the caller is the gateway. `user_authorizer.rs` checks its user.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -13,8 +13,8 @@ use crate::access::recheck::CallerRights;
 use crate::access::user_calls::CallUser;
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::judged::Judged;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::user_authorizer::UserAuthorizer;
 use crate::routes::Route;
 use crate::service::plan::Needs;
 
@@ -58,14 +58,14 @@ impl Targets<'_> {
             routes.check_key(key, origin, |other| self.permits(other))?;
         }
         let Some(readings) = &self.needs.readings else { return Ok(()) };
-        self.judged().check_readings(route, readings)
+        self.authorizer().check_readings(route, readings)
     }
 
     /// Returns the caller and the user for the target that is dispatched.
-    pub(super) fn judged(&self) -> Judged<'_> {
+    pub(super) fn authorizer(&self) -> UserAuthorizer<'_> {
         let Self { iam, live, admitted, .. } = self;
-        let judged = Judged::of(iam, live, admitted, self.user());
-        Judged { target: self.last(), decision: self.decision.as_ref(), ..judged }
+        let authorizer = UserAuthorizer::of(iam, live, admitted, self.user());
+        UserAuthorizer { target: self.last(), decision: self.decision.as_ref(), ..authorizer }
     }
 
     /// Authorizes the second target that the request needs, if it has one.

@@ -86,7 +86,7 @@ impl<'a> Exchange<'a, '_> {
             self.credentials.mark_door(admitted.caller, targets.iam);
         }
         self.response.set_journal_mode(route.journal);
-        targets.judged().check_user()?;
+        targets.authorizer().check_user()?;
         let plan = route.service.planner.plan(&PlanRequest {
             call: &self.call(targets, route.timeout),
             secrets: self.secrets,

@@ -24,10 +24,10 @@ use crate::access::token::{Grant, Token};
 use crate::pipeline::admit::RequestHead;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::judged::Judged;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::{Caller, Outlet};
 use crate::pipeline::screen::SMALL_BODY_MAX;
+use crate::pipeline::user_authorizer::UserAuthorizer;
 use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
 
 /// The listener's key and its token, for one configuration.
@@ -111,7 +111,7 @@ impl Session {
         let policy_caller = &iam.policy_caller(&self.token, &iam.policies.get());
         let access = Access { token: &self.token, policy_caller };
         let user = User::new(user.clone()).map_err(|it| Refusal::bad_request(it.to_string()))?;
-        let judged = Judged {
+        let authorizer = UserAuthorizer {
             iam,
             live: &pipeline.live(),
             access,
@@ -119,7 +119,7 @@ impl Session {
             target,
             decision: None,
         };
-        judged.check_user()?;
+        authorizer.check_user()?;
         access.check_policies(target)?;
         // This layer is never hashed, so it needs no salts.
         let mut origin = Layer::new(Step::ORIGIN, self.token.holder, 0, NO_SALT);
@@ -130,7 +130,7 @@ impl Session {
             };
         }
         // A body of unknown length is rarely empty, so assume that it has at least one byte.
-        judged.check_head(&origin, length.unwrap_or(1)).map(drop)
+        authorizer.check_head(&origin, length.unwrap_or(1)).map(drop)
     }
 
     /// Takes a request of the listener through the same steps as any other.

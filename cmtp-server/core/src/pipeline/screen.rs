@@ -18,9 +18,9 @@ use crate::access::Iam;
 use crate::pipeline::admit::Admission;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::derived::Derived;
-use crate::pipeline::judged::Judged;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::final_target;
+use crate::pipeline::user_authorizer::UserAuthorizer;
 use crate::pipeline::{forward, withhold};
 use crate::routes::Route;
 use crate::upstream::external::has_token;
@@ -79,8 +79,8 @@ impl Denials {
             .then(|| Box::new(Payer::of_user(&account(credentials, origin, user), user.id())));
         let denied = match &admission.outcome {
             Ok(admitted) => {
-                let judged = Judged::of(iam, live, admitted, Some(user));
-                Judged { decision: decision.as_ref(), ..judged }.check_user().err()
+                let authorizer = UserAuthorizer::of(iam, live, admitted, Some(user));
+                UserAuthorizer { decision: decision.as_ref(), ..authorizer }.check_user().err()
             }
             // A `forbid` for every principal denies the door itself.
             Err(refusal) => Some(refusal.clone()),
@@ -107,10 +107,10 @@ impl Denials {
     ) -> Screened {
         let Ok(admitted) = &admission.outcome else { return Screened::default() };
         let user = admission.derived.user.as_deref();
-        let judged = Judged::of(iam, live, admitted, user);
+        let authorizer = UserAuthorizer::of(iam, live, admitted, user);
         let checked = match ForwardedTarget::of(origin) {
             Some(target) => forward::check_head(iam, admitted, &target, origin).map(|_| None),
-            None => judged.check_head(origin, SMALL_BODY_MAX + 1),
+            None => authorizer.check_head(origin, SMALL_BODY_MAX + 1),
         };
         let limit = match checked {
             Ok(max) => max.map(|max| BodyLimit { max, refusal: upload_too_large(max) }),

@@ -17,7 +17,7 @@ use crate::service::plan::Head;
 
 /// An admitted caller, the user on whose behalf it calls, and their target.
 #[derive(Clone, Copy)]
-pub(super) struct Judged<'a> {
+pub(super) struct UserAuthorizer<'a> {
     pub(super) iam: &'a Iam,
     pub(super) live: &'a LiveConfig,
     pub(super) access: Access<'a>,
@@ -27,7 +27,7 @@ pub(super) struct Judged<'a> {
     pub(super) decision: Option<&'a Arc<Decision>>,
 }
 
-impl<'a> Judged<'a> {
+impl<'a> UserAuthorizer<'a> {
     /// Takes the caller and the target from a request's admission.
     pub(super) fn of(
         iam: &'a Iam,
