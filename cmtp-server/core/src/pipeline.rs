@@ -114,7 +114,7 @@ pub struct Subsystems {
 
 /// The result of evaluating a request's head.
 #[expect(clippy::large_enum_variant, reason = "nearly all verdicts are the large one")]
-pub(crate) enum Verdict {
+pub(crate) enum HeadVerdict {
     /// A session handshake message, which needs no token.
     Handshake {
         target: SessionTarget,
@@ -128,7 +128,7 @@ pub(crate) enum Verdict {
 
 /// A request that was read completely, or up to an early rejection.
 pub(crate) struct ReceivedRequest<'a> {
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: HeadVerdict,
     pub(crate) origin: &'a Layer,
     pub(crate) secrets: &'a Secrets,
     /// A rejection that arose after the head was evaluated.
@@ -143,7 +143,7 @@ pub(crate) struct ReceivedRequest<'a> {
     pub(crate) input: Option<&'a InputReceiver>,
 }
 
-impl Verdict {
+impl HeadVerdict {
     /// Whether the request is already rejected, so that its body need not be read.
     pub(crate) const fn is_rejected(&self) -> bool {
         match self {
@@ -214,11 +214,11 @@ impl Pipeline {
         live: &LiveConfig,
         credentials: &Credentials,
         head: RequestHead<'_>,
-    ) -> Verdict {
+    ) -> HeadVerdict {
         if let Some(target) = handshake::target_of(head.origin) {
             let checked = handshake::check(self, live, credentials, head, target);
             let checked = checked.and_then(|()| Ok(live.check_gives_evidence()?));
-            return Verdict::Handshake { target, checked };
+            return HeadVerdict::Handshake { target, checked };
         }
         let now = clock::now();
         let mut admission =
@@ -235,7 +235,7 @@ impl Pipeline {
         let payer = screened.payer.as_deref().unwrap_or(credentials.payer_of(admission.is_limited));
         screened.unrecorded =
             screened.unrecorded.or_else(|| self.over_quota(live, payer, &admission, now));
-        Verdict::Request { admission, screened }
+        HeadVerdict::Request { admission, screened }
     }
 
     /// Continues the evaluation of a head whose body has turned out not to be small.
@@ -244,9 +244,9 @@ impl Pipeline {
         live: &LiveConfig,
         credentials: &Credentials,
         origin: &Layer,
-        verdict: &mut Verdict,
+        verdict: &mut HeadVerdict,
     ) {
-        let Verdict::Request { admission, screened } = verdict else { return };
+        let HeadVerdict::Request { admission, screened } = verdict else { return };
         let large = self.denials.screen_large(live, &self.iam, credentials, admission, origin);
         *screened = Screened { payer: screened.payer.take(), ..large };
         // The node's own limit has another message.
@@ -272,10 +272,10 @@ impl Pipeline {
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let (user_payer, is_limited) = match &mut verdict {
-            Verdict::Request { admission, screened } => {
+            HeadVerdict::Request { admission, screened } => {
                 (screened.payer.take(), admission.is_limited)
             }
-            Verdict::Handshake { .. } => (None, false),
+            HeadVerdict::Handshake { .. } => (None, false),
         };
         let unchecked = outlet.in_node().and_then(|it| UncheckedCall::of(self, credentials, it));
         let payer = user_payer.as_deref().or(unchecked.as_deref().map(UncheckedCall::payer));
@@ -295,7 +295,7 @@ impl Pipeline {
         };
         exchange.response.set_payer(payer.unwrap_or(credentials.payer_of(is_limited)));
         match verdict {
-            Verdict::Handshake { target, checked } => {
+            HeadVerdict::Handshake { target, checked } => {
                 // [SES-6] An oversized message is rejected with 400.
                 let checked = match late_refusal {
                     Some(_too_large) => checked.and(Err(SessionFault::Malformed.into())),
@@ -309,7 +309,7 @@ impl Pipeline {
                 // Boxed, so that this rare path does not enlarge every request's future.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
-            Verdict::Request {
+            HeadVerdict::Request {
                 mut admission,
                 screened: Screened { mut unrecorded, body_limit, .. },
             } => {

@@ -25,10 +25,10 @@ use crate::pipeline::admit::RequestHead;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
-use crate::pipeline::outlet::{Caller, Outlet};
+use crate::pipeline::outlet::{Outlet, Recipient};
 use crate::pipeline::screen::SMALL_BODY_MAX;
 use crate::pipeline::user_authorizer::UserAuthorizer;
-use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
+use crate::pipeline::{HeadVerdict, Pipeline, ReceivedRequest};
 
 /// The listener's key and its token, for one configuration.
 pub struct Session {
@@ -151,7 +151,7 @@ impl Session {
         }
         // [DOR-23] The body is already hashed, so it can't be left out of an entry.
         if origin.data().map_or(0, Bytes::len) as u64 > SMALL_BODY_MAX
-            && let Verdict::Request { admission, screened } = &verdict
+            && let HeadVerdict::Request { admission, screened } = &verdict
             && let Some(refusal) = admission
                 .outcome
                 .as_ref()
@@ -172,7 +172,7 @@ impl Session {
             own_chain: Some(&request.chain),
             input: request.input.as_deref(),
         };
-        let caller = Caller::InNode(request);
+        let caller = Recipient::InNode(request);
         let outlet =
             Outlet { caller, answer_timeout: pipeline.limits.answer_timeout, on_wait: &|| () };
         let mut share = pipeline.budget.share(&credentials.account);

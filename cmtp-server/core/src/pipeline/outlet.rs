@@ -19,7 +19,7 @@ use crate::pipeline::stops::{StopSignal, Stops};
 
 /// The sending side of a request stream.
 pub(crate) struct Outlet<'a> {
-    pub(crate) caller: Caller<'a>,
+    pub(crate) caller: Recipient<'a>,
     /// Time for the caller to read each [`PIECE`] of a response.
     pub(crate) answer_timeout: Duration,
     /// Tells the listener that the request has started waiting.
@@ -27,7 +27,7 @@ pub(crate) struct Outlet<'a> {
 }
 
 /// The receiver of a response.
-pub(crate) enum Caller<'a> {
+pub(crate) enum Recipient<'a> {
     /// A request stream, and the STOP frames of its connection.
     Quic(&'a mut SendStream, &'a Stops),
     /// The HTTPS listener.
@@ -41,17 +41,17 @@ pub(crate) enum Caller<'a> {
 impl<'a> Outlet<'a> {
     /// Returns an outlet that accepts any response, and is never stopped.
     pub(crate) fn discarding() -> Self {
-        Self { caller: Caller::Absent, answer_timeout: Duration::ZERO, on_wait: &|| () }
+        Self { caller: Recipient::Absent, answer_timeout: Duration::ZERO, on_wait: &|| () }
     }
 
     /// Starts to accept a STOP frame for this stream.
     pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
         match &self.caller {
-            Caller::Quic(stream, stops) => stops.watch(VarInt::from(stream.id()).into_inner()),
-            Caller::InNode(request) | Caller::Stalled(request) => {
+            Recipient::Quic(stream, stops) => stops.watch(VarInt::from(stream.id()).into_inner()),
+            Recipient::InNode(request) | Recipient::Stalled(request) => {
                 StopSignal::new(request.stop.clone())
             }
-            Caller::Absent => StopSignal::new(CancellationToken::new()),
+            Recipient::Absent => StopSignal::new(CancellationToken::new()),
         }
     }
 
@@ -60,15 +60,15 @@ impl<'a> Outlet<'a> {
     /// # Errors
     /// As in [`Self::write`].
     pub(crate) async fn send(&mut self, part: SealedPart) -> Result<(), Fault> {
-        let Caller::InNode(request) = self.caller else { return self.write(encode(part)).await };
+        let Recipient::InNode(request) = self.caller else { return self.write(encode(part)).await };
         let sent = in_time(|| Instant::now() + self.answer_timeout, request.parts.send(part)).await;
         sent.map_err(|_elapsed| self.give_up())?.map_err(|_closed| Fault::Gone)
     }
 
     /// Sends nothing more to the HTTPS listener, whose client then gets a body that is cut.
     pub(crate) const fn give_up(&mut self) -> Fault {
-        if let Caller::InNode(request) = self.caller {
-            self.caller = Caller::Stalled(request);
+        if let Recipient::InNode(request) = self.caller {
+            self.caller = Recipient::Stalled(request);
         }
         Fault::Timeout
     }
@@ -81,11 +81,11 @@ impl<'a> Outlet<'a> {
     pub(crate) async fn write(&mut self, mut bytes: Bytes) -> Result<(), Fault> {
         let ends = || Instant::now() + self.answer_timeout;
         let stream = match &mut self.caller {
-            Caller::Quic(stream, _) => stream,
+            Recipient::Quic(stream, _) => stream,
             // [IDM-12] It never sends an id twice, and so gets no recorded response.
-            Caller::InNode(_) => return Err(Fault::Internal),
-            Caller::Stalled(_) => return Err(Fault::Timeout),
-            Caller::Absent => return Ok(()),
+            Recipient::InNode(_) => return Err(Fault::Internal),
+            Recipient::Stalled(_) => return Err(Fault::Timeout),
+            Recipient::Absent => return Ok(()),
         };
         while !bytes.is_empty() {
             let piece =
@@ -102,11 +102,11 @@ impl<'a> Outlet<'a> {
     /// Waits until the caller stops the stream.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let (stopped, parts) = match &self.caller {
-            Caller::Quic(stream, _) => (Some(stream.stopped()), None),
-            Caller::InNode(request) | Caller::Stalled(request) => {
+            Recipient::Quic(stream, _) => (Some(stream.stopped()), None),
+            Recipient::InNode(request) | Recipient::Stalled(request) => {
                 (None, Some(request.parts.clone()))
             }
-            Caller::Absent => (None, None),
+            Recipient::Absent => (None, None),
         };
         async {
             match (stopped, parts) {
@@ -121,7 +121,7 @@ impl<'a> Outlet<'a> {
     /// Returns the request, if its caller is the HTTPS listener.
     pub(crate) const fn in_node(&self) -> Option<&'a LocalRequest> {
         match self.caller {
-            Caller::InNode(request) | Caller::Stalled(request) => Some(request),
+            Recipient::InNode(request) | Recipient::Stalled(request) => Some(request),
             _ => None,
         }
     }

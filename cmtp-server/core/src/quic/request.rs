@@ -14,9 +14,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
-use crate::pipeline::outlet::{Caller, Outlet};
+use crate::pipeline::outlet::{Outlet, Recipient};
 use crate::pipeline::screen::SMALL_BODY_MAX;
-use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
+use crate::pipeline::{HeadVerdict, Pipeline, ReceivedRequest};
 use crate::quic::incoming::Incoming;
 use crate::quic::input::InputReader;
 use crate::quic::state::ConnectionState;
@@ -31,7 +31,7 @@ pub(crate) struct RequestStream {
 
 /// The parts of a request that outlive its reader.
 struct RequestParts {
-    verdict: Verdict,
+    verdict: HeadVerdict,
     origin: Box<Link>,
     /// A rejection that arose while the body was read.
     late_refusal: Option<Refusal>,
@@ -91,7 +91,7 @@ async fn respond<'n>(
     let credentials = &state.credentials;
     let on_wait = || state.begin_wait(limits);
     let outlet = Outlet {
-        caller: Caller::Quic(send, &state.stops),
+        caller: Recipient::Quic(send, &state.stops),
         answer_timeout: limits.answer_timeout,
         on_wait: &on_wait,
     };
