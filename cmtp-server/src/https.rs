@@ -64,7 +64,7 @@ impl Https {
         config: &Config,
         read_file: ReadFile,
     ) -> Result<Arc<Self>, HttpsError> {
-        if !node.pipeline().iam.policies.get().policies().are_asked() {
+        if !node.pipeline().iam.policies.get().policies().is_enabled() {
             return Err(HttpsError::NoPolicies);
         }
         let node = Arc::clone(node);

@@ -40,7 +40,7 @@ impl Decider {
 
     /// Returns the decision for a request, from the cache if possible.
     pub fn decide(&self, question: &Question<'_>) -> Arc<Decision> {
-        if !self.policies.are_asked() || !is_judged(question.target) {
+        if !self.policies.is_enabled() || !is_judged(question.target) {
             return Arc::new(self.policies.decide(question));
         }
         let Question { principal, subject, granted, target } = *question;
@@ -65,7 +65,7 @@ impl Decider {
         if !own.is_allowed && !own.policies.is_empty() {
             return own;
         }
-        if !peer.policies.are_asked() || !is_judged(question.target) {
+        if !peer.policies.is_enabled() || !is_judged(question.target) {
             return Arc::new(Decision { is_allowed: false, policies: Vec::new() });
         }
         peer.decide(&question)

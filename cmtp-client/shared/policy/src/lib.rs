@@ -199,8 +199,14 @@ impl Policies {
     }
 
     /// Whether there is a policy set to evaluate. An empty set counts, and denies everything.
-    pub const fn are_asked(&self) -> bool {
+    pub const fn is_enabled(&self) -> bool {
         self.evaluator.is_some()
+    }
+
+    /// The former name of [`Self::is_enabled`].
+    #[deprecated(note = "use `is_enabled`")]
+    pub const fn are_asked(&self) -> bool {
+        self.is_enabled()
     }
 
     /// Evaluates the policies for a request.

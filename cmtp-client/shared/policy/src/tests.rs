@@ -253,7 +253,7 @@ fn a_set_round_trips_through_the_journal() {
     let again = Policies::from_note(policies.note()).unwrap();
     assert_eq!((again.digest(), again.ids().collect::<Vec<_>>()), (files.digest(), vec!["b#0"]));
     let none = Policies::from_note(b"").unwrap();
-    assert_eq!((none.digest(), none.are_asked()), (Digest::of(b""), false));
+    assert_eq!((none.digest(), none.is_enabled()), (Digest::of(b""), false));
     assert_eq!(decide_without_subject(&none, "0xS:a"), "allowed");
     assert!(Policies::from_note(b"x").is_err());
 }

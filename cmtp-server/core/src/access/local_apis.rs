@@ -19,7 +19,7 @@ pub fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, PolicyErr
             || own.resources().any(|resource| resource.strip_prefix(&root).is_some_and(is_inside))
     };
     let open = Vec::from_iter(apis.iter().filter(|api| !is_named(api)).cloned());
-    if open.is_empty() || !own.are_asked() {
+    if open.is_empty() || !own.is_enabled() {
         return Ok(own);
     }
     let mut files = read_policy_folder(dir)?;

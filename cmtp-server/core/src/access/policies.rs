@@ -455,7 +455,7 @@ fn create_default_dir(dir: &Path) -> io::Result<()> {
 }
 
 fn log_active(dir: &Path, policies: &Policies) {
-    if !policies.are_asked() {
+    if !policies.is_enabled() {
         return;
     }
     let dir = dir.display();

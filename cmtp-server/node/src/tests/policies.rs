@@ -63,7 +63,7 @@ async fn activates_a_valid_set_after_two_identical_polls() {
     fs::create_dir(dir.path().join("policies")).unwrap();
     node.reload_policies().await;
     assert_eq!(policies(&node), Policies::load(&dir.path().join("policies")).unwrap().digest());
-    assert!(active(&node).policies().are_asked());
+    assert!(active(&node).policies().is_enabled());
     node.close();
 }
 
