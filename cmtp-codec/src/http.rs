@@ -34,7 +34,7 @@ pub use self::headers::{
 };
 pub use self::link::link_references;
 pub use self::listed::PathList;
-pub use self::look::Look;
+pub use self::look::ConsoleRequest;
 pub use self::mcp::{McpCall, McpEndpoint, McpEndpointError, McpError, McpHead};
 pub use self::media_type::media_type;
 pub use self::name::{ApiName, ApiNameError};

@@ -8,7 +8,7 @@ use crate::layer::Layer;
 /// A request to the node's console, as the journal has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Look {
+pub struct ConsoleRequest {
     /// The user who looked.
     pub viewer: String,
     /// The API whose key they used, unless they used a token.
@@ -19,7 +19,7 @@ pub struct Look {
     pub user: Option<String>,
 }
 
-impl Look {
+impl ConsoleRequest {
     /// [LOK-4] Returns the user that the origin of a look by `viewer` names. `key_api` is the API whose key
     /// they used.
     pub fn marked(viewer: &DoorUser, key_api: Option<&str>) -> DoorUser {

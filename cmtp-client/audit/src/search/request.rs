@@ -1,7 +1,7 @@
 //! One request of a journal, assembled from its entries. Nothing here is verified.
 
 use cmtp_codec::batch::{self, BatchWrite};
-use cmtp_codec::http::{ApiPath, Attribution, Door, Look, is_service_error};
+use cmtp_codec::http::{ApiPath, Attribution, ConsoleRequest, Door, is_service_error};
 use cmtp_codec::journal::{Record, read_shown};
 use cmtp_codec::mesh::{self, FORWARDED_LAYERS, ForwardedTarget, PeerList};
 use cmtp_codec::team::Team;
@@ -235,8 +235,8 @@ impl Request {
     }
 
     /// Returns the look at the console that the request is, if it is one.
-    pub fn look(&self) -> Option<Look> {
-        Look::of(self.origin()?)
+    pub fn look(&self) -> Option<ConsoleRequest> {
+        ConsoleRequest::of(self.origin()?)
     }
 
     /// Returns who attests [`Self::user`].

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use cmtp_client_door::Problem;
-use cmtp_codec::http::{ApiName, DoorUser, Look};
+use cmtp_codec::http::{ApiName, ConsoleRequest, DoorUser};
 use cmtp_server_core::config::{ApiKey, Config, ConsoleSettings};
 use cmtp_server_gateway::site::{Standing, Visit};
 use cmtp_server_gateway::users::credentials::{only_bearer, unauthorized};
@@ -54,7 +54,7 @@ impl Viewer {
             Reach::OwnOfKey { api, .. } => Some(api.as_str()),
             Reach::Owner | Reach::StaffToken | Reach::Own => None,
         };
-        Look::marked(&self.user, key_api)
+        ConsoleRequest::marked(&self.user, key_api)
     }
 
     /// Returns the time from which the viewer's own calls in `tab` are theirs, if they can have any.

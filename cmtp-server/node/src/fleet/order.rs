@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cmtp_client_audit::archive::{Archive, ArchiveError};
 use cmtp_client_audit::record_links;
 use cmtp_client_audit::search::Filter;
-use cmtp_codec::http::{ApiName, Attribution, DoorUser, Look};
+use cmtp_codec::http::{ApiName, Attribution, ConsoleRequest, DoorUser};
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Digest, Link, PublicKey};
@@ -179,7 +179,7 @@ impl Selection {
             }
         }
         // [LOK-9]
-        if let Some(look) = Look::of(origin) {
+        if let Some(look) = ConsoleRequest::of(origin) {
             return orders
                 .iter()
                 .position(|it| look.is_call_of(|user| it.selects(user), it.api.as_deref()));

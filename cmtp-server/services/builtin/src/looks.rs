@@ -1,6 +1,6 @@
 //! The API `console`, whose only effect is the journal entry of a look. `gateway/console` serves the results.
 
-use cmtp_codec::http::{ApiDescription, ApiName, Look, RouteDescription};
+use cmtp_codec::http::{ApiDescription, ApiName, ConsoleRequest, RouteDescription};
 use cmtp_server_core::access::looks::LookRule;
 use cmtp_server_core::config::Config;
 use cmtp_server_core::service::Reply;
@@ -39,7 +39,7 @@ impl Planner for Looks {
     fn plan(&self, request: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let origin = request.call.origin;
         // [LOK-2] A node MUST reject every other caller.
-        let look = Look::of(origin).filter(|_| request.is_in_node);
+        let look = ConsoleRequest::of(origin).filter(|_| request.is_in_node);
         let decided = request.user_decision.zip(look);
         let Some(((decision, look), path)) = decided.zip(origin.literal(binding::HTTP_PATH)) else {
             return Err(Refusal::forbidden("only the node's console may call this target"));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cmtp_client_audit::search::UserCredentials;
 use cmtp_codec::Digest;
 use cmtp_codec::display::{PrintableJson, printable};
-use cmtp_codec::http::Look;
+use cmtp_codec::http::ConsoleRequest;
 use cmtp_codec::journal::Degree;
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_server_node::replica::is_importing;
@@ -179,7 +179,8 @@ impl<'a> Plan<'a> {
             plan.track(&exchange, is_erased);
             names.learn(entry, &exchange, subject, is_listed);
             if is_owned {
-                match exchange.message.origin().and_then(Look::of).zip(subject.user_id()) {
+                match exchange.message.origin().and_then(ConsoleRequest::of).zip(subject.user_id())
+                {
                     Some((look, user)) => plan.apis.extend(look.apis_of(user).map(str::to_owned)),
                     None => plan.apis.extend(exchange.api().map(str::to_owned)),
                 }

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 
 use cmtp_client_audit::search::Filter;
-use cmtp_codec::http::{ApiName, ApiPath, Attribution, DoorUser, Look};
+use cmtp_codec::http::{ApiName, ApiPath, Attribution, ConsoleRequest, DoorUser};
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
@@ -174,7 +174,7 @@ impl Subject {
             Kind::User { key, .. } if naming().is_some_and(|it| it.key == *key) => true,
             // [LOK-9]
             Kind::User { api, .. }
-                if let Some(look) = exchange.message.origin().and_then(Look::of) =>
+                if let Some(look) = exchange.message.origin().and_then(ConsoleRequest::of) =>
             {
                 look.is_call_of(|user| user == self.text, api.as_ref().map(ApiName::as_str))
             }
