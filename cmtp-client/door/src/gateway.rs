@@ -20,6 +20,7 @@ use crate::backend::Backend;
 use crate::backend::local::LocalNode;
 use crate::backend::remote::RemoteNode;
 use crate::backend::routes::RoutesError;
+use crate::call::{CallDetails, CallResponse};
 use crate::config::{ApiConfig, GatewayConfig};
 use crate::context::Context;
 use crate::mapping::api::ApiProxy;
@@ -35,9 +36,9 @@ use crate::recent::Recent;
 use crate::scope::Scope;
 use crate::server::guard::{self, Policy};
 use crate::server::hop;
-use crate::server::websocket::{self, WebSocket};
+use crate::server::websocket;
 use crate::upkeep::{ProofUpkeep, Upkeep};
-use crate::user::{Share, User};
+use crate::user::{ClientAddress, Share, User};
 use crate::warnings::Warnings;
 
 /// An HTTP gateway to one node.
@@ -198,8 +199,8 @@ impl Gateway {
     /// Forwards a request that was made in this process. Its `Host` and `Origin` are not checked.
     pub async fn call(self: &Arc<Self>, mut http: Request) -> Response {
         let responder = Responder::begin(&mut http);
-        let result = self.forward(None, http).await;
-        responder.finish(self, result)
+        let result = self.forward(CallDetails::default(), http).await;
+        responder.finish(self, result.map(|it| it.http))
     }
 
     /// Creates the share of the user that `key` stands for. Use it for all of their requests.
@@ -219,7 +220,9 @@ impl Gateway {
         user: User,
         http: Request,
     ) -> Result<Response, Problem> {
-        self.forward(Some(user), http).await.map_err(Problem::for_user)
+        let address = http.extensions().get::<ClientAddress>().copied();
+        let details = CallDetails { user: Some(user), address, ..CallDetails::default() };
+        Ok(self.call_with(details, http).await?.http)
     }
 
     /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.
@@ -309,7 +312,7 @@ impl Gateway {
             checked => checked,
         };
         let result = match checked {
-            Ok(()) => self.forward(None, http).await,
+            Ok(()) => self.forward(CallDetails::default(), http).await.map(|it| it.http),
             Err(problem) => Err(problem),
         };
         let mut response = responder.finish(&self, result);
@@ -336,44 +339,44 @@ impl Gateway {
 
     async fn forward(
         self: &Arc<Self>,
-        user: Option<User>,
+        details: CallDetails,
         mut http: Request,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
+        let has_user = details.user.is_some();
         hop::check_headers(http.headers())?;
-        if user.is_some() {
+        if has_user {
             hop::check_host(&http)?;
         }
         hop::check_transfer_coding(http.headers())?;
         if websocket::is_requested(http.headers()) {
             let unsupported = |cause| Err(websocket::unsupported().because(cause));
-            match (&self.api, http.extensions().get::<WebSocket>()) {
-                (None, _) => return unsupported("start a door for one API with --for API"),
-                (_, None) => {
-                    return unsupported("a handshake is a GET over HTTP/1.1, without a body");
-                }
-                _ => {}
+            if self.api.is_none() {
+                return unsupported("start a door for one API with --for API");
+            }
+            if !websocket::is_websocket(http.extensions()) {
+                return unsupported("a handshake is a GET over HTTP/1.1, without a body");
             }
         }
         if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
-            return Ok(response);
+            return Ok(response.into());
         }
         if self.context.closing.is_cancelled() {
             return Err(Problem::unavailable("the door is stopping"));
         }
         if let Some(https) = &self.https {
-            return Box::pin(https.forward(&self.context, http)).await;
+            return Box::pin(https.forward(&self.context, http)).await.map(CallResponse::from);
         }
         match &self.api {
             Some(api) if reflection::is_reflection(&http) => {
-                Ok(reflection::reflect(Arc::clone(api), user, http))
+                Ok(reflection::reflect(Arc::clone(api), details, http).into())
             }
-            Some(api) => api.forward(user, http).await,
-            None if user.is_some() => Err(Problem::bad_gateway("a shared door needs an API")),
+            Some(api) => api.forward(details, http).await,
+            None if has_user => Err(Problem::bad_gateway("a shared door needs an API")),
             None if grpc::is_call(&http) => {
                 let detail = "gRPC needs a door for one API; start it with --for API";
                 Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
             }
-            None => Box::pin(call_target(&self.context, http)).await,
+            None => Box::pin(call_target(&self.context, http)).await.map(CallResponse::from),
         }
     }
 
@@ -402,6 +405,18 @@ impl Gateway {
             upkeep: None,
             warn: GatewayConfig::default().warn,
         })
+    }
+
+    /// Like [`Gateway::call_for`], with everything that a listener knows about the call.
+    ///
+    /// # Errors
+    /// The door or the node rejected the request.
+    pub async fn call_with(
+        self: &Arc<Self>,
+        details: CallDetails,
+        http: Request,
+    ) -> Result<CallResponse, Problem> {
+        self.forward(details, http).await.map_err(Problem::for_user)
     }
 
     /// Returns the name of its API, if it has one.

@@ -4,6 +4,7 @@
 //! [`Gateway`].
 
 mod backend;
+mod call;
 mod cause;
 mod config;
 mod context;
@@ -35,13 +36,13 @@ pub use self::user::{ClientAddress, Share, User};
 pub use self::{
     backend::lapse::Lapse,
     backend::link_token::LinkToken,
-    backend::local::{IdentifiedUser, LocalNode, SecretSides},
+    backend::local::{LocalNode, SecretSides},
     backend::routes::Route,
+    call::{CallDetails, CallResponse},
     mapping::headers::end_to_end,
     mapping::inline::InlineProof,
-    mapping::mcp::McpPath,
     server::hop::check_headers,
     server::origin::is_same_origin,
     server::page_access::PageAccess,
-    server::websocket::{WebSocket, spell_handshake},
+    server::websocket::{is_websocket, spell_handshake},
 };

@@ -62,7 +62,7 @@ pub struct Sender {
     pub wants_frames: bool,
 }
 
-/// The caller of an API that checks its own credentials, as an extension of the HTTP request.
+/// The caller of an API that checks its own credentials.
 #[derive(Clone, Debug, Default)]
 pub struct UncheckedCaller {
     /// [DOR-33] The fingerprint of the request's credential.
@@ -71,12 +71,12 @@ pub struct UncheckedCaller {
     pub last_user: Option<String>,
 }
 
-/// An extension of an HTTP request that gets its first message id, even if no response follows.
+/// A slot that gets a call's first message id, even if no response follows.
 #[derive(Clone, Debug, Default)]
 pub struct SentId(pub Arc<OnceLock<Uuid>>);
 
 /// The reason that the listener has ended a call whose client did not ask for that. The proof states
-/// it. It is an extension of the HTTP response.
+/// it.
 #[derive(Clone, Debug, Default)]
 pub struct CutCause(Arc<OnceLock<&'static str>>);
 

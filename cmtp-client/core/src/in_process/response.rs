@@ -16,7 +16,7 @@ pub struct SealedPart {
     pub is_final: bool,
 }
 
-/// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
+/// The index of the journal entry with a response's first seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);
 

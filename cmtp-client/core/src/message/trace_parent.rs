@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A span's place in a trace.
 ///
-/// As an extension of an HTTP request, it names the listener's span to the node in the same process.
+/// It also names the listener's span to the node in the same process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceParent {
     /// The trace, which is not 0.

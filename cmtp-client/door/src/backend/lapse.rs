@@ -2,13 +2,12 @@
 
 use std::future::pending;
 
-use axum::http::request;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 
 use crate::problem::Problem;
 
-/// [DOR-12] An extension of a user's request, which ends the call once their credential is no longer valid.
+/// [DOR-12] A signal that ends a user's call once their credential is no longer valid.
 #[derive(Clone)]
 pub struct Lapse {
     reason: Shared<BoxFuture<'static, &'static str>>,
@@ -40,16 +39,10 @@ impl Lapse {
         }
     }
 
-    /// Returns a future that ends with the credential of a request, and gives the reason and the error.
-    /// It never ends for a request without a user.
-    pub(crate) fn of(
-        head: &request::Parts,
-    ) -> impl Future<Output = (&'static str, Problem)> + use<> {
-        let lapse = head.extensions.get::<Self>().cloned();
-        async {
-            let Some(Self { reason, problem }) = lapse else { return pending().await };
-            let reason = reason.await;
-            (reason, problem(reason))
-        }
+    /// Waits until the credential ends, and returns the reason and the error. With `None`, it waits forever.
+    pub(crate) async fn wait(lapse: Option<Self>) -> (&'static str, Problem) {
+        let Some(Self { reason, problem }) = lapse else { return pending().await };
+        let reason = reason.await;
+        (reason, problem(reason))
     }
 }

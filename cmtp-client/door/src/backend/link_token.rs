@@ -6,7 +6,7 @@ use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::Salt;
 use cmtp_codec::inline::link_salt;
 
-/// [FLT-10] A random value whose hash is the public salt of a call's origin, as an extension of the HTTP response.
+/// [FLT-10] A random value whose hash is the public salt of a call's origin.
 ///
 /// Any node that has the message can check it, and no copy of the message reveals it.
 #[derive(Clone, Copy)]

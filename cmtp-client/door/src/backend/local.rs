@@ -62,11 +62,7 @@ pub trait LocalNode: Debug + Send + Sync {
     fn execute(&self, request: LocalRequest) -> BoxFuture<'static, Result<(), Problem>>;
 }
 
-/// The user that the API has named, such as `api/acme`, as an extension of the HTTP response.
-#[derive(Clone, Debug)]
-pub struct IdentifiedUser(pub String);
-
-/// [DOR-36] The sides of an anonymous call that have a password or a token, as an extension of the HTTP response.
+/// [DOR-36] The sides of an anonymous call that have a password or a token.
 #[derive(Clone, Copy, Debug)]
 pub struct SecretSides {
     /// Whether the query or the body has one.

@@ -10,7 +10,7 @@ use cmtp_spec::{FieldIndex, LayerFlags};
 use cmtp_view::has_secret;
 
 use crate::backend::https_stream::HttpsStream;
-use crate::backend::local::{IdentifiedUser, LocalResponse, LocalStream, SecretSides};
+use crate::backend::local::{LocalResponse, LocalStream, SecretSides};
 use crate::backend::recording::{Recorded, Recording};
 use crate::backend::relay::NodeResponse;
 use crate::problem::Problem;
@@ -66,13 +66,13 @@ impl Received {
     }
 
     /// [DOR-34] Returns the user that the API has named to a node in this process.
-    pub(crate) fn identified_user(&self) -> Option<IdentifiedUser> {
+    pub(crate) fn identified_user(&self) -> Option<String> {
         let serve = match self {
             Self::Complete(complete @ Complete::Outline(..), _) => complete.view().serve_layer(),
             Self::Streamed(Chunks::Local(stream), _) => stream.head.as_ref(),
             _ => None,
         };
-        Attribution::identified_in(serve?).map(IdentifiedUser)
+        Attribution::identified_in(serve?)
     }
 }
 

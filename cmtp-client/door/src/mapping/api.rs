@@ -10,7 +10,7 @@ use axum::Extension;
 use axum::body::{Body, HttpBody};
 use axum::http::request::Parts;
 use axum::http::{self, HeaderName, HeaderValue, Method, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use cmtp_client_core::Request;
 use cmtp_client_core::in_process::{CutCause, LocalHead, Sender, SentId};
 use cmtp_codec::PublicKey;
@@ -19,24 +19,23 @@ use cmtp_spec::{Status, Step};
 use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::backend::lapse::Lapse;
 use crate::backend::received::{Proof, Received};
 use crate::backend::relay::Relay;
 use crate::backend::routes::{InputKind, Route};
+use crate::call::{CallDetails, CallResponse};
 use crate::context::Context;
 use crate::mapping::api::body::{BodyLimits, CallBody};
 use crate::mapping::api::request::ApiRequest;
 use crate::mapping::api::response::HttpClient;
 use crate::mapping::grpc;
 use crate::mapping::headers;
-use crate::mapping::inline::InlineProof;
 use crate::mapping::mcp;
 use crate::mapping::stream::ResponseStream;
 use crate::problem::{Problem, http_status};
 use crate::recent::Exchange;
 use crate::scope::Scope;
 use crate::server::websocket;
-use crate::user::{ClientAddress, Share, User};
+use crate::user::{ClientAddress, Share};
 
 /// Maps HTTP requests to one API, and its responses back.
 #[derive(Debug)]
@@ -51,7 +50,7 @@ pub(crate) struct ApiProxy {
 struct Call {
     head: Parts,
     body: CallBody,
-    user: Option<User>,
+    details: CallDetails,
     share: Share,
     is_grpc: bool,
 }
@@ -64,16 +63,17 @@ impl ApiProxy {
     /// Forwards a request to the API, and stores the proof before the response leaves.
     pub(crate) async fn forward(
         self: &Arc<Self>,
-        user: Option<User>,
+        details: CallDetails,
         http: http::Request<Body>,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
+        let has_user = details.user.is_some();
         let is_grpc = grpc::is_call(&http);
         let (mut head, body) = http.into_parts();
         let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
         let body_max = self.context.backend.body_max().await?;
-        let mut route = self.route(user.is_some()).await?;
-        let mut request = self.read(&head, &route, is_grpc)?;
-        if let Some(user) = &user {
+        let mut route = self.route(has_user).await?;
+        let mut request = self.read(&head, &details, &route, is_grpc)?;
+        if let Some(user) = &details.user {
             // An HTTP/2 request without a body has no length. Its denial must reach the journal too.
             let length = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
             let ApiRequest { target, headers: Headers { fields, .. }, .. } = &request;
@@ -85,30 +85,31 @@ impl ApiProxy {
             })?;
         }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
-        let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
+        let share = details.user.as_ref().map_or_else(own_share, |user| user.share.clone());
         let limits = BodyLimits {
             max: body_max,
             memory: &share.memory,
             is_grpc,
             is_searched: request.is_searched,
+            wants_proof: details.inline_proof.is_some(),
             errors: &self.context.errors,
         };
-        let newer_route = self.newer_route(Arc::clone(&route), user.is_some());
+        let newer_route = self.newer_route(Arc::clone(&route), has_user);
         let body = tokio::select! {
             biased;
             body = CallBody::read(&head, body, &mut route, newer_route, limits) => body?,
             // The body is not polled while it waits for memory.
-            (_, problem) = async { Lapse::of(&head).await } => return Err(problem),
+            (_, problem) = async { details.lapsed().await } => return Err(problem),
         };
         if body.input.is_some() {
             // The route may be newer.
-            request = self.read(&head, &route, is_grpc)?;
+            request = self.read(&head, &details, &route, is_grpc)?;
         }
         let remote = self.context.backend.remote();
         if let Some(node) = remote {
             node.check_space(body.whole.len())?;
         }
-        let call = Arc::new(Call { head, body, user, share, is_grpc });
+        let call = Arc::new(Call { head, body, details, share, is_grpc });
         let mut may_repeat = self.peer.is_none();
         loop {
             if let Some(deadline) = deadline {
@@ -118,14 +119,14 @@ impl ApiProxy {
                 Some(mcp) => Box::pin(self.send_mcp(&route, request, *mcp, &call)).await?,
                 None => self.send(&route, request, Arc::clone(&call)).await?,
             };
-            if !may_repeat || response.extensions().get::<MayBeOutdated>().is_none() {
+            if !may_repeat || response.http.extensions().get::<MayBeOutdated>().is_none() {
                 return Ok(response);
             }
             if let Some(node) = remote {
                 node.forget(&route).await;
             }
-            route = self.route(call.user.is_some()).await?;
-            request = self.read(&call.head, &route, is_grpc)?;
+            route = self.route(has_user).await?;
+            request = self.read(&call.head, &call.details, &route, is_grpc)?;
             may_repeat = false;
         }
     }
@@ -151,8 +152,14 @@ impl ApiProxy {
     }
 
     /// Converts the head of a request, and checks it against the door's scope.
-    fn read(&self, head: &Parts, route: &Route, is_grpc: bool) -> Result<ApiRequest, Problem> {
-        ApiRequest::read(head, &self.name, route, is_grpc, self.scope())
+    fn read(
+        &self,
+        head: &Parts,
+        details: &CallDetails,
+        route: &Route,
+        is_grpc: bool,
+    ) -> Result<ApiRequest, Problem> {
+        ApiRequest::read(head, details, &self.name, route, is_grpc, self.scope())
     }
 
     /// Returns `None` for the node's own listener, which has the whole API in its scope.
@@ -167,12 +174,13 @@ impl ApiProxy {
         request: ApiRequest,
         head: McpHead,
         call: &Arc<Call>,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
         let send = move |named: McpCall| async move {
             let request = request.for_mcp_call(&named, &self.name, self.scope())?;
             self.send(route, request, Arc::clone(call)).await
         };
-        mcp::forward(head, mcp::Audience::of(&call.head), call.body.whole.clone(), send).await
+        let audience = mcp::Audience::of(&call.head, &call.details);
+        mcp::forward(head, audience, call.body.whole.clone(), send).await
     }
 
     /// Sends a request, and returns the response once its proof is stored.
@@ -181,23 +189,24 @@ impl ApiProxy {
         route: &Route,
         ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
         call: Arc<Call>,
-    ) -> Result<Response, Problem> {
-        let Call { head, body: CallBody { whole: body, input, .. }, user, is_grpc, .. } = &*call;
+    ) -> Result<CallResponse, Problem> {
+        let Call { head, body: CallBody { whole: body, input, .. }, details, is_grpc, .. } = &*call;
+        let user = details.user.as_ref();
         headers.fields.extend(input.as_ref().map(|input| input.length.field()));
         if let Some(user) = user {
             headers.fields.extend(user.fields()?);
         }
-        let address = head.extensions.get::<ClientAddress>().filter(|_| user.is_some());
-        let inline = head.extensions.get::<InlineProof>();
-        let sender = user.as_ref().zip(address).map(|(user, address)| Sender {
+        let inline = details.inline_proof.as_ref();
+        let sender = user.zip(details.address).map(|(user, ClientAddress(address))| Sender {
             user: Arc::clone(&user.identity),
-            address: address.0,
-            unchecked: head.extensions.get().cloned().unwrap_or_default(),
-            span: head.extensions.get().copied(),
+            address,
+            unchecked: details.unchecked.clone().unwrap_or_default(),
+            span: details.span,
             wants_frames: inline.is_some(),
         });
-        let address = address.filter(|_| route.api.as_ref().is_some_and(|api| api.address));
-        headers.fields.extend(address.and_then(|it| it.field()));
+        if route.api.as_ref().is_some_and(|api| api.address) {
+            headers.fields.extend(details.address.and_then(ClientAddress::field));
+        }
         let is_write = target.is_write();
         let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
         let departure =
@@ -218,7 +227,7 @@ impl ApiProxy {
         }
         let token = match inline {
             Some(inline) => Some(inline.token),
-            None => self.context.backend.link_token(user.as_ref())?,
+            None => self.context.backend.link_token(user)?,
         };
         if let Some(token) = token {
             request = request.public_salt(token.salt());
@@ -232,7 +241,7 @@ impl ApiProxy {
         }
         let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
         if let Some(input) = input {
-            input.start(&mut request, signer, self.context.stopping.clone(), Lapse::of(head));
+            input.start(&mut request, signer, self.context.stopping.clone(), details.lapsed());
         }
         let has_task = is_write || input.is_some();
         let cut_cause = CutCause::default();
@@ -249,20 +258,24 @@ impl ApiProxy {
             cut_cause: cut_cause.clone(),
             must_finish: cancel == Some(false),
         };
-        if let Some(SentId(id)) = head.extensions.get() {
+        if let Some(SentId(id)) = &details.sent_id {
             id.get_or_init(|| relay.id());
         }
         let proxy = Arc::clone(self);
         // [DOR-12] A whole write gets its response, because its client could not learn the outcome otherwise.
-        let lapse = (!is_write).then(|| Lapse::of(head));
+        let lapse = (!is_write).then(|| details.lapsed());
         let lapse = async {
             let (reason, problem) = lapse?.await;
             cut_cause.set(reason);
             Some(problem)
         };
         let exchange = self.context.track(async move {
-            let response = proxy.exchange(&relay, sender, &call).await;
-            relay.identify(response.unwrap_or_else(IntoResponse::into_response))
+            let mut response = match proxy.exchange(&relay, sender, &call).await {
+                Ok(response) => response,
+                Err(problem) => CallResponse::from(problem.into_response()),
+            };
+            response.http = relay.identify(response.http);
+            response
         });
         let exchange = match has_task {
             // A write or a duplex call gets its proof even if the client leaves.
@@ -279,10 +292,8 @@ impl ApiProxy {
         };
         // A stream learns from its body that the client has left.
         drop(client.map(DropGuard::disarm));
-        if let Some(token) = token {
-            response.extensions_mut().insert(token);
-        }
-        headers::report_dropped(response.headers_mut(), &dropped);
+        response.link_token = token;
+        headers::report_dropped(response.http.headers_mut(), &dropped);
         self.context.warnings.log_dropped(&dropped, "this name is reserved");
         Ok(response)
     }
@@ -293,21 +304,24 @@ impl ApiProxy {
         relay: &Relay,
         sender: Option<Sender>,
         call: &Call,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
         let Context { backend, recent, .. } = &*self.context;
         let share = &call.share;
+        let user = call.details.user.as_ref();
         // The link of such a call would open without any credential.
-        let is_open = call.user.as_ref().is_some_and(|it| it.identity.id == DoorUser::ANONYMOUS)
+        let is_open = user.is_some_and(|it| it.identity.id == DoorUser::ANONYMOUS)
             && sender.as_ref().is_none_or(|it| it.unchecked.fingerprint.is_none());
         let received = backend
             .call(relay, sender, share.owner, &self.context.warnings, &self.context.recent)
             .await?;
-        let index = received.journal_index();
-        let identified = received.identified_user();
-        let secrets = is_open.then(|| received.secret_sides(relay.request.origin()));
+        let journal_index = received.journal_index();
+        let is_journaled = journal_index.is_some();
+        let identified_user = received.identified_user();
+        let secret_sides = is_open.then(|| received.secret_sides(relay.request.origin()));
         let client = call.client(relay);
         // A response without a durable entry proves nothing, and stays plain.
-        let inline = call.head.extensions.get::<InlineProof>().filter(|_| index.is_some());
+        let inline = if is_journaled { call.details.inline_proof } else { None };
+        let mut cut_cause = None;
         let (mut response, has_proof) = match received {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.
             Received::Complete(complete, _)
@@ -319,17 +333,17 @@ impl ApiProxy {
                 if !complete.view().is_outcome_unknown() {
                     response.extensions_mut().insert(MayBeOutdated);
                 }
-                (response, index.is_some())
+                (response, is_journaled)
             }
             // [WHD-5] Without a session, the node has not checked whether the path is withheld.
             Received::Complete(complete, Proof::Whole(_))
-                if call.user.is_some()
+                if user.is_some()
                     && complete.view().refused_at() == Some(Step::ADMIT)
                     && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
                         .contains(&complete.view().status()) =>
             {
                 let response = client.complete(complete.view());
-                (response.unwrap_or_else(IntoResponse::into_response), index.is_some())
+                (response.unwrap_or_else(IntoResponse::into_response), is_journaled)
             }
             Received::Complete(complete, proof) => {
                 // The node sees only that the input broke off, and the door knows why.
@@ -369,32 +383,26 @@ impl ApiProxy {
                     status = StatusCode::SWITCHING_PROTOCOLS;
                     websocket::accept(&mut headers);
                 }
-                let has_proof = recording.has_proof() || index.is_some();
-                let cut_cause = chunks.cut_cause().cloned();
+                let has_proof = recording.has_proof() || is_journaled;
+                cut_cause = chunks.cut_cause().cloned();
                 let body = ResponseStream::new(&self.context, chunks, recording, relay).into_body();
-                (
-                    (status, headers, cut_cause.map(Extension), framed, body).into_response(),
-                    has_proof,
-                )
+                ((status, headers, framed, body).into_response(), has_proof)
             }
         };
         // The proof is stored first, because it is evidence against such a node.
         if let Some(node) = backend.remote() {
             node.check_log_after(relay)?;
         }
-        if let Some(index) = index {
-            response.extensions_mut().insert(index);
-        }
-        if let Some(secrets) = secrets {
-            response.extensions_mut().insert(secrets);
-        }
-        if let Some(user) = identified {
-            response.extensions_mut().insert(user);
-        }
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
         }
-        Ok(response)
+        Ok(CallResponse {
+            journal_index,
+            identified_user,
+            secret_sides,
+            cut_cause,
+            ..CallResponse::from(response)
+        })
     }
 }
 
@@ -403,7 +411,7 @@ impl Call {
         HttpClient {
             head: &self.head,
             share: &self.share,
-            is_https: self.user.as_ref().is_some_and(|it| it.is_https),
+            is_https: self.details.user.as_ref().is_some_and(|it| it.is_https),
             is_write: relay.is_write,
             is_grpc: relay.is_grpc,
         }

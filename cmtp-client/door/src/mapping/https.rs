@@ -22,6 +22,7 @@ use crate::backend::received::{Chunks, announced_length};
 use crate::backend::recording::Recording;
 use crate::backend::relay::MESSAGE_ID;
 use crate::backend::routes::{Route, VALIDITY_MAX};
+use crate::call::{CallDetails, CallResponse};
 use crate::context::Context;
 use crate::mapping::api::PROOF;
 use crate::mapping::api::request::ApiRequest;
@@ -81,7 +82,15 @@ impl HttpsProxy {
         let url = self.node.url().with_path(head.uri.path(), head.uri.query());
         // The scope must hold for the path as the program has written it, and as it is sent.
         let read = |head: &request::Parts| {
-            ApiRequest::read(head, self.node.api(), &self.route, false, Some(&context.scope))
+            let scope = Some(&context.scope);
+            ApiRequest::read(
+                head,
+                &CallDetails::default(),
+                self.node.api(),
+                &self.route,
+                false,
+                scope,
+            )
         };
         let is_write = read(&head)?.target.is_write();
         if url.path() != head.uri.path() {
@@ -108,7 +117,7 @@ impl HttpsProxy {
         body: Body,
     ) -> Result<Response, Problem> {
         let checked = mcp::read_head(endpoint, &head, head.method.as_str(), true)?;
-        let audience = mcp::Audience::of(&head);
+        let audience = mcp::Audience::of(&head, &CallDetails::default());
         let (body, charge) = read_body(body, self.node.body_max(), &context.memory).await?;
         let parsed = body.clone();
         let send = move |call: McpCall| async move {
@@ -116,9 +125,10 @@ impl HttpsProxy {
             context.scope.check_path(api, &mcp::target(&call, api)?)?;
             let url =
                 self.node.url().with_path(endpoint.server_path(call.path()), head.uri.query());
-            self.send(context, Call { head, url, body, charge, is_write: call.is_write() }).await
+            let call = Call { head, url, body, charge, is_write: call.is_write() };
+            self.send(context, call).await.map(CallResponse::from)
         };
-        mcp::forward(checked, audience, parsed, send).await
+        Ok(mcp::forward(checked, audience, parsed, send).await?.http)
     }
 
     async fn send(

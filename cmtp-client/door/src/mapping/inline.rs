@@ -16,7 +16,7 @@ use crate::problem::Problem;
 use crate::server::guard::single;
 use crate::server::websocket;
 
-/// An extension of an HTTP request that has asked for its proof.
+/// A request's wish for its proof as the response.
 #[derive(Clone, Copy, Debug)]
 pub struct InlineProof {
     pub(crate) token: LinkToken,
@@ -31,12 +31,12 @@ pub(crate) struct Framed {
 }
 
 impl InlineProof {
-    /// [INL-1] Replaces a request's header `cmtp-proof` with this extension. Call it before any other check of the headers.
+    /// [INL-1] Removes a request's header `cmtp-proof`, and returns its meaning. Call it before any other check of the headers.
     ///
     /// # Errors
     /// The header is invalid, or the request can't have such a proof.
-    pub fn take(request: &mut Request) -> Result<(), Problem> {
-        let Some(value) = single(request.headers(), &PROOF)? else { return Ok(()) };
+    pub fn take(request: &mut Request) -> Result<Option<Self>, Problem> {
+        let Some(value) = single(request.headers(), &PROOF)? else { return Ok(None) };
         let asked = InlineRequest::parse(value.as_bytes());
         let asked = asked.filter(|it| {
             request.method() != Method::HEAD && (!it.is_head || request.method() == Method::GET)
@@ -68,8 +68,7 @@ impl InlineProof {
         if asked.is_head {
             *request.method_mut() = Method::HEAD;
         }
-        request.extensions_mut().insert(Self { token, nonce });
-        Ok(())
+        Ok(Some(Self { token, nonce }))
     }
 
     /// Returns the mark for its response. `head` is the API's layer, if there is one.

@@ -8,18 +8,14 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, McpCall, McpEndpoint, McpError, McpHead};
 use cmtp_spec::remedies;
 
+use crate::call::{CallDetails, CallResponse};
 use crate::cause::Cause;
 use crate::mapping::headers;
-use crate::mapping::inline::InlineProof;
 use crate::problem::{Problem, SHOULD_RETRY, http_status};
 
 /// The cause of a node's 403 without a proof, as an extension of the response.
 #[derive(Clone)]
 pub(crate) struct UnprovedDenial(pub(crate) String);
-
-/// The path of an MCP call, as an extension of the response.
-#[derive(Clone, Debug)]
-pub struct McpPath(pub String);
 
 /// The form of an error for a client of MCP, as an extension of the response.
 #[derive(Clone)]
@@ -42,12 +38,12 @@ pub(crate) fn read_head(
 }
 
 /// Reads a request's body, and passes its call to `send`, unless it is invalid.
-pub(crate) async fn forward<F: Future<Output = Result<Response, Problem>>>(
+pub(crate) async fn forward<F: Future<Output = Result<CallResponse, Problem>>>(
     mcp: McpHead,
     audience: Audience,
     body: Bytes,
     send: impl FnOnce(McpCall) -> F,
-) -> Result<Response, Problem> {
+) -> Result<CallResponse, Problem> {
     let call = match body.len() <= PARSED_IN_PLACE_MAX {
         true => mcp.call(&body),
         false => tokio::task::spawn_blocking(move || mcp.call(&body))
@@ -58,12 +54,12 @@ pub(crate) async fn forward<F: Future<Output = Result<Response, Problem>>>(
         Ok(call) => {
             let mut response = match send(call.clone()).await {
                 Err(problem) if problem.status() == StatusCode::FORBIDDEN => {
-                    problem.into_response()
+                    CallResponse::from(problem.into_response())
                 }
                 result => result?,
             };
-            response.extensions_mut().insert(McpPath(call.path().to_owned()));
-            let reworded = denial(&response).and_then(|cause| match audience.ends_session {
+            response.mcp_path = Some(call.path().to_owned());
+            let reworded = denial(&response.http).and_then(|cause| match audience.ends_session {
                 true => Some(Reworded::NotAllowed),
                 false => Some(Reworded::JsonRpc(StatusCode::OK, call.denial(cause)?)),
             });
@@ -71,12 +67,12 @@ pub(crate) async fn forward<F: Future<Output = Result<Response, Problem>>>(
         }
         Err(error) => {
             let reworded = Reworded::JsonRpc(StatusCode::BAD_REQUEST, error.response());
-            (problem(&error).into_response(), Some(reworded))
+            (CallResponse::from(problem(&error).into_response()), Some(reworded))
         }
     };
     // [MCP-9] The client of an inline proof would take an unsigned 200 for an unknown outcome.
     if let Some(reworded) = reworded.filter(|_| !audience.wants_proof) {
-        response.extensions_mut().insert(reworded);
+        response.http.extensions_mut().insert(reworded);
     }
     Ok(response)
 }
@@ -89,10 +85,10 @@ pub(crate) struct Audience {
 }
 
 impl Audience {
-    pub(crate) fn of(head: &request::Parts) -> Self {
+    pub(crate) fn of(head: &request::Parts, details: &CallDetails) -> Self {
         Self {
             ends_session: head.method == Method::DELETE,
-            wants_proof: head.extensions.get::<InlineProof>().is_some(),
+            wants_proof: details.inline_proof.is_some(),
         }
     }
 }

@@ -16,16 +16,16 @@ use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use tokio::time::timeout;
 
+use crate::call::CallDetails;
 use crate::mapping::api::ApiProxy;
 use crate::mapping::grpc;
 use crate::mapping::responder::Responder;
 use crate::problem::{Problem, grpc_status};
-use crate::user::User;
 
 /// One call of the reflection method.
 struct Reflection {
     api: Arc<ApiProxy>,
-    user: Option<User>,
+    details: CallDetails,
     head: request::Parts,
     responder: Responder,
     body: BodyDataStream,
@@ -41,11 +41,11 @@ pub(crate) fn is_reflection(request: &Request) -> bool {
 }
 
 /// [HTP-31] Responds to each message of a reflection call as it arrives.
-pub(crate) fn reflect(api: Arc<ApiProxy>, user: Option<User>, mut request: Request) -> Response {
+pub(crate) fn reflect(api: Arc<ApiProxy>, details: CallDetails, mut request: Request) -> Response {
     let responder = Responder::begin(&mut request);
     let (head, body) = request.into_parts();
     let (body, buffer) = (body.into_data_stream(), BytesMut::new());
-    let call = Reflection { api, user, head, responder, body, buffer };
+    let call = Reflection { api, details, head, responder, body, buffer };
     let frames = stream::unfold(Some(call), |call| async move {
         let mut call = call?;
         Some(match call.next_response().await {
@@ -82,11 +82,11 @@ impl Reflection {
     }
 
     async fn exchange(&mut self, message: Bytes) -> Result<Response, Problem> {
-        self.user.iter().try_for_each(|user| (user.admit)())?;
+        self.details.user.iter().try_for_each(|user| (user.admit)())?;
         let mut request = Request::from_parts(self.head.clone(), Body::from(message));
         // The head of the joint response names no encoding.
         request.headers_mut().remove("grpc-accept-encoding");
-        self.api.forward(self.user.clone(), request).await
+        Ok(self.api.forward(self.details.clone(), request).await?.http)
     }
 
     /// Reads one message with its prefix: a flag and a length of four bytes.

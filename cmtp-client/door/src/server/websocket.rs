@@ -10,7 +10,9 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version, header};
+use axum::http::{
+    Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Version, header,
+};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures::stream;
@@ -26,9 +28,10 @@ pub use self::spelling::spell_handshake;
 use crate::problem::Problem;
 use crate::server::hop::SHORT_LIST_MAX;
 
-/// The extension of a request whose body is the client's side of a WebSocket.
+/// The mark of a request whose body is the client's side of a WebSocket. It is an extension, because only the
+/// request itself passes from the connection through a router.
 #[derive(Clone, Copy, Debug)]
-pub struct WebSocket;
+struct WebSocket;
 
 /// The WebSocket of one connection.
 #[derive(Default)]
@@ -36,6 +39,11 @@ pub(crate) struct Tunnel {
     /// An empty part is the end. A channel that closes without one has broken.
     input: Mutex<Option<mpsc::Sender<Bytes>>>,
     output: Mutex<Option<Body>>,
+}
+
+/// Returns whether the body of the request with these `extensions` is the client's side of a WebSocket.
+pub fn is_websocket(extensions: &Extensions) -> bool {
+    extensions.get::<WebSocket>().is_some()
 }
 
 /// Returns whether a request asks for a WebSocket. Other upgrades, such as `h2c`, are optional and

@@ -8,8 +8,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use cmtp_client_audit::summary::Sender;
-use cmtp_client_core::in_process::JournalIndex;
-use cmtp_client_door::{ClientAddress, Lapse, Problem};
+use cmtp_client_door::{Lapse, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
 use cmtp_policy::User;
@@ -95,7 +94,6 @@ impl Console {
         let separator = if query.look_query.is_empty() { "" } else { "?" };
         let request = Request::get(format!("{}{separator}{}", query.look_path, query.look_query))
             .header(header::HOST, binding::CONSOLE_API)
-            .extension(ClientAddress(visit.client.ip))
             .body(Body::empty())
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         check_no_known_key(&request, visit.stranger)?;
@@ -105,10 +103,8 @@ impl Console {
             .enter(viewer.party(), &viewer.user, query.look_query.len(), credential, visit)
             .await?;
         let response = self.site.call_as(viewer.marked(), &entry, visit.client, request).await?;
-        if response.status() != StatusCode::NO_CONTENT
-            || response.extensions().get::<JournalIndex>().is_none()
-        {
-            return Err(rejection(response).await);
+        if response.http.status() != StatusCode::NO_CONTENT || response.journal_index.is_none() {
+            return Err(rejection(response.http).await);
         }
         let target = target_of(&current, &query.look_path)?;
         let withdrawn =

@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use cmtp_client_core::in_process::{ErrorWord, TraceParent};
-use cmtp_client_door::{McpPath, Problem};
+use cmtp_client_door::{CallResponse, Problem};
 use cmtp_codec::inline;
 use cmtp_server_core::telemetry::{AccessRecord, Facts, Subject, shown};
 use cmtp_spec::Status;
@@ -37,7 +37,7 @@ struct Sent {
     is_over: bool,
 }
 
-/// Starts the record of a request, and names its span to the node.
+/// Starts the record of a request.
 pub(crate) fn start(request: &mut Request, from: IpAddr, is_https: bool) -> AccessRecord {
     if !AccessRecord::is_on() {
         return AccessRecord::default();
@@ -58,12 +58,7 @@ pub(crate) fn start(request: &mut Request, from: IpAddr, is_https: bool) -> Acce
         let body = std::mem::take(request.body_mut());
         *request.body_mut() = Body::new(Received { body, bytes });
     }
-    request.extensions_mut().insert(facts.sent.clone());
-    let record = AccessRecord::from(facts);
-    if let Some(span) = record.span() {
-        request.extensions_mut().insert(span);
-    }
-    record
+    AccessRecord::from(facts)
 }
 
 /// Writes the record of a request that could not be parsed.
@@ -76,6 +71,17 @@ pub(crate) fn write_invalid(from: IpAddr, status: StatusCode) {
     }
 }
 
+/// Notes the journal entry and the MCP path of the call whose response the client gets.
+pub(crate) fn set_call(record: &mut AccessRecord, response: &CallResponse) {
+    let Some(facts) = record.facts() else { return };
+    facts.entry = response.journal_index;
+    if let Some(mcp_path) = &response.mcp_path
+        && let Subject::Http { path, .. } = &mut facts.subject
+    {
+        *path = shown(mcp_path);
+    }
+}
+
 /// Notes the result of a request, before it gets the form of the client's protocol.
 pub(crate) fn set_result(record: &mut AccessRecord, result: &Result<Response, Problem>) {
     let Some(facts) = record.facts() else { return };
@@ -83,12 +89,6 @@ pub(crate) fn set_result(record: &mut AccessRecord, result: &Result<Response, Pr
         Ok(response) => {
             facts.status = response.status().as_u16();
             facts.error = Problem::word_in(response);
-            facts.entry = response.extensions().get().copied();
-            if let Some(McpPath(own)) = response.extensions().get()
-                && let Subject::Http { path, .. } = &mut facts.subject
-            {
-                *path = shown(own);
-            }
         }
         Err(problem) => {
             facts.status = problem.status().as_u16();

@@ -17,7 +17,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client_core::evidence::ExportFormat;
-use cmtp_client_door::Problem;
+use cmtp_client_door::{CallResponse, Problem};
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::{Frame, KeyList, PublicKey, StoredHeader};
@@ -40,7 +40,7 @@ use crate::users::proof_request::PREFIX;
 /// It thus needs no table, and the public log, which has the id, does not reveal it.
 pub trait ProofSource: Debug + Send + Sync {
     /// Returns the name of the proof of a response to `owner`, if it has one.
-    fn name(&self, response: &Response, owner: &Owner) -> Option<String>;
+    fn name(&self, response: &CallResponse, owner: &Owner) -> Option<String>;
 
     /// Returns this store if it is the node's journal. Only the node itself sends proofs with responses.
     fn as_journal(&self) -> Option<&JournalProofs> {
@@ -162,11 +162,12 @@ impl Proof {
 pub type Parts = BoxStream<'static, io::Result<Bytes>>;
 
 /// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
-pub(super) fn add_link(source: &dyn ProofSource, response: &mut Response, owner: &Owner) {
+pub(super) fn add_link(source: &dyn ProofSource, response: &mut CallResponse, owner: &Owner) {
     if let Some(Ok(link)) =
         source.name(response, owner).map(|name| HeaderValue::try_from([PREFIX, &name].concat()))
     {
         response
+            .http
             .headers_mut()
             .entry(const { HeaderName::from_static("cmtp-proof") })
             .or_insert(link);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use cmtp_client_door::{Gateway, Problem, check_headers};
+use cmtp_client_door::{CallResponse, Gateway, InlineProof, Problem, check_headers};
 use cmtp_codec::inline;
 use cmtp_server_core::access::issuers::Issuers;
 use cmtp_server_core::config::{WebOrigin, WithheldPaths};
@@ -17,6 +17,7 @@ use cmtp_server_core::telemetry::AccessRecord;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
+use crate::access_log;
 use crate::proofs::ProofSource;
 pub use crate::site::entry::Entry;
 use crate::users::api_credential::{HeaderLists, RecentUsers};
@@ -72,6 +73,8 @@ pub struct Visit<'a> {
     pub(super) is_grpc: bool,
     pub line: &'a mut AccessRecord,
     pub standing: Standing,
+    /// Set if the client has asked for the proof as the response.
+    pub(super) inline_proof: Option<InlineProof>,
     /// The realm in which a 401 offers to take a password.
     pub(super) realm: Option<Realm>,
     /// The URL whose metadata a 401 names.
@@ -159,7 +162,9 @@ impl Site {
             Some(journal) if request.uri().path() == inline::DOCUMENT_PATH => {
                 return journal.document(&request);
             }
-            Some(journal) if !is_for_proof => journal.take_inline_request(&mut request)?,
+            Some(journal) if !is_for_proof => {
+                visit.inline_proof = journal.take_inline_request(&mut request)?;
+            }
             _ => {}
         }
         check_headers(request.headers())?;
@@ -168,8 +173,9 @@ impl Site {
                 Some(identity) => {
                     visit.standing = Standing::User;
                     let mut response = self.call(request, identity, visit).await?;
-                    remove_proof_realm(response.headers_mut());
-                    return Ok(response);
+                    access_log::set_call(visit.line, &response);
+                    remove_proof_realm(response.http.headers_mut());
+                    return Ok(response.http);
                 }
                 // [DOR-24] A key still opens the proofs of its earlier calls.
                 None if is_for_proof => {}
@@ -202,7 +208,11 @@ impl Site {
         });
         let mut response = match metadata {
             Some(metadata) => metadata,
-            None => result?,
+            None => {
+                let response = result?;
+                access_log::set_call(visit.line, &response);
+                response.http
+            }
         };
         if needs_mark {
             mark_browser(response.headers_mut());
@@ -221,7 +231,11 @@ impl Site {
     ) -> Result<Identity, Problem> {
         visit.realm = Realm::of(request);
         let awaits_challenge = visit.realm.is_some() && waits_for_challenge(request);
-        let identity = self.authenticator.authenticate(request, visit.stranger, visit.line).await;
+        let has_inline_proof = visit.inline_proof.is_some();
+        let identity = self
+            .authenticator
+            .authenticate(request, has_inline_proof, visit.stranger, visit.line)
+            .await;
         visit.standing = match &identity {
             Ok(_) => Standing::User,
             Err(_) if awaits_challenge || has_bearer(request.headers()) => Standing::Challenged,
@@ -239,11 +253,12 @@ fn waits_for_challenge(request: &Request) -> bool {
 }
 
 /// Returns whether the API has no JSON document at a path, or the caller may not get it.
-fn lacks_json(result: &Result<Response, Problem>) -> bool {
-    match result.as_ref().map_or_else(Problem::status, Response::status) {
+fn lacks_json(result: &Result<CallResponse, Problem>) -> bool {
+    let result = result.as_ref().map(|it| &it.http);
+    match result.map_or_else(Problem::status, Response::status) {
         // Many sites respond to every path with a page.
         StatusCode::OK => {
-            let kind = result.as_ref().ok().and_then(|it| it.headers().get(header::CONTENT_TYPE));
+            let kind = result.ok().and_then(|it| it.headers().get(header::CONTENT_TYPE));
             !kind.and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains("json"))
         }
         StatusCode::NOT_MODIFIED | StatusCode::TOO_MANY_REQUESTS => false,

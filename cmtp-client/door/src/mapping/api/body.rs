@@ -12,11 +12,10 @@ use cmtp_spec::binding;
 use crate::backend::input::Input;
 use crate::backend::routes::{InputKind, Route};
 use crate::mapping::grpc::{self, OpenRequest};
-use crate::mapping::inline::InlineProof;
 use crate::memory::{Charge, Memory};
 use crate::problem::Problem;
 use crate::server::body::{BodyReader, Unread};
-use crate::server::websocket::{self, WebSocket};
+use crate::server::websocket;
 
 /// The body of a request, as it goes to the node.
 #[derive(Default)]
@@ -34,6 +33,7 @@ pub(super) struct BodyLimits<'a> {
     pub(super) errors: &'a ErrorLog,
     pub(super) is_grpc: bool,
     pub(super) is_searched: bool,
+    pub(super) wants_proof: bool,
 }
 
 impl CallBody {
@@ -44,10 +44,10 @@ impl CallBody {
         body: Body,
         route: &mut Arc<Route>,
         newer_route: impl Future<Output = Result<Arc<Route>, Problem>>,
-        BodyLimits { max, memory, errors, is_grpc, is_searched }: BodyLimits<'_>,
+        BodyLimits { max, memory, errors, is_grpc, is_searched, wants_proof }: BodyLimits<'_>,
     ) -> Result<Self, Problem> {
         let mut reader = BodyReader::new(body);
-        let (kind, read) = if head.extensions.get::<WebSocket>().is_some() {
+        let (kind, read) = if websocket::is_websocket(&head.extensions) {
             (InputKind::WebSocket, Err(Unread::Open(websocket::unsupported())))
         } else if is_grpc {
             let (path, cause) = (head.uri.path(), route.lacks(InputKind::Grpc, is_searched));
@@ -63,7 +63,7 @@ impl CallBody {
                 return Ok(Self { whole, input: None, _charge });
             }
             // [INL-1] Such a proof has no input layers.
-            Err(Unread::Open(problem)) if head.extensions.get::<InlineProof>().is_some() => {
+            Err(Unread::Open(problem)) if wants_proof => {
                 return Err(problem.because("a request that asks for its proof needs a whole body"));
             }
             // With input, this method would mean a handshake.

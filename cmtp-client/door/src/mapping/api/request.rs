@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use axum::http::{Method, StatusCode, header, request};
-use cmtp_client_core::in_process::UncheckedCaller;
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_codec::http::{
     ApiName, ApiPath, BodyFormat, Headers, McpCall, McpHead, is_dropped, is_reserved,
@@ -14,11 +13,12 @@ use cmtp_spec::binding;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::backend::routes::Route;
+use crate::call::CallDetails;
 use crate::mapping::headers;
 use crate::mapping::mcp;
 use crate::problem::{Problem, http_status};
 use crate::scope::Scope;
-use crate::server::websocket::WebSocket;
+use crate::server::websocket;
 
 /// An HTTP request without its body, in CMTP terms.
 pub(crate) struct ApiRequest {
@@ -36,6 +36,7 @@ impl ApiRequest {
     /// Converts `head`. With `scope`, every target that a server might take the path for must be in it.
     pub(crate) fn read(
         head: &request::Parts,
+        details: &CallDetails,
         api: &ApiName,
         listed: &Route,
         is_grpc: bool,
@@ -46,7 +47,7 @@ impl ApiRequest {
             let detail = "gRPC does not pass to a peer or to an API on NATS";
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
         }
-        let is_websocket = head.extensions.get::<WebSocket>().is_some();
+        let is_websocket = websocket::is_websocket(&head.extensions);
         let method = if is_websocket { binding::WEBSOCKET_METHOD } else { head.method.as_str() };
         if !is_supported_method(method) {
             let detail = format!("the method {method} cannot pass through the door");
@@ -59,7 +60,7 @@ impl ApiRequest {
         // Some clients send bytes outside ASCII as they are.
         let text = Cow::from(utf8_percent_encode(head.uri.path(), CONTROLS));
         // [DOR-40] The node decides whether an opaque path passes.
-        let is_unchecked = head.extensions.get::<UncheckedCaller>().is_some();
+        let is_unchecked = details.unchecked.is_some();
         let path =
             if is_unchecked { ApiPath::parse_maybe_opaque(&text) } else { ApiPath::parse(&text) };
         let path = path

@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_client_core::in_process::ErrorLog;
-use cmtp_client_door::{ClientAddress, Problem, Responder};
+use cmtp_client_door::{Problem, Responder};
 use cmtp_server_store::test_hooks;
 use cmtp_server_store::weak_map::WeakMap;
 use cmtp_spec::binding;
@@ -192,7 +192,6 @@ impl Frontend {
         let _upload = (!request.body().is_end_stream()).then(|| self.uploads.token());
         let responder = Responder::begin(&mut request);
         let is_http1 = request.version() != Version::HTTP_2;
-        request.extensions_mut().insert(ClientAddress(client.ip));
         let mut line = access_log::start(&mut request, client.ip, client.is_https);
         let mut visit = Visit {
             client,
@@ -203,6 +202,7 @@ impl Frontend {
             is_grpc: responder.is_grpc(),
             line: &mut line,
             standing: Standing::Unknown,
+            inline_proof: None,
             realm: None,
             resource: None,
         };

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use cmtp_client_door::{Gateway, Problem, ProofFile};
+use cmtp_client_door::{CallResponse, Gateway, Problem, ProofFile};
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::DoorUser;
 use data_encoding::HEXLOWER;
@@ -91,8 +90,8 @@ impl ProofFiles {
 }
 
 impl ProofSource for ProofFiles {
-    fn name(&self, response: &Response, owner: &Owner) -> Option<String> {
-        let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
+    fn name(&self, response: &CallResponse, owner: &Owner) -> Option<String> {
+        let id = Uuid::try_parse_ascii(response.http.headers().get("cmtp-message-id")?.as_bytes());
         Some(self.name_of(id.ok()?, &owner.user))
     }
 

@@ -10,10 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use cmtp_client_core::in_process::JournalIndex;
-use cmtp_client_door::{Problem, ProofFile};
+use cmtp_client_door::{CallResponse, Problem, ProofFile};
 use cmtp_codec::http::{ApiName, Attribution, DoorUser};
 use cmtp_codec::{Frame, KeyList, Receipt, Seal, Unverified, Verified};
 use cmtp_server_builtin::evidence::log::Wanted;
@@ -172,13 +171,16 @@ impl ProofSource for JournalProofs {
         Some(self)
     }
 
-    fn name(&self, response: &Response, Owner { user, credential, .. }: &Owner) -> Option<String> {
-        let JournalIndex(index) = *response.extensions().get()?;
-        let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
+    fn name(
+        &self,
+        response: &CallResponse,
+        Owner { user, credential, .. }: &Owner,
+    ) -> Option<String> {
+        let JournalIndex(index) = response.journal_index?;
+        let id = Uuid::try_parse_ascii(response.http.headers().get("cmtp-message-id")?.as_bytes());
         let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
         let log = current.node.pipeline().ledger.journal.log_number();
-        let link =
-            Link { id, log, index, other: None, token: response.extensions().get().copied() };
+        let link = Link { id, log, index, other: None, token: response.link_token };
         current.links.name(link, Holder { api: &self.api, user, credential: credential.as_ref() })
     }
 
@@ -230,7 +232,7 @@ impl CallProof {
 }
 
 impl ProofSource for CallProof {
-    fn name(&self, _response: &Response, _owner: &Owner) -> Option<String> {
+    fn name(&self, _response: &CallResponse, _owner: &Owner) -> Option<String> {
         None
     }
 

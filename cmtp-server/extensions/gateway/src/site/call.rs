@@ -6,9 +6,10 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::response::Response;
 use cmtp_client_core::in_process::{CutCause, UncheckedCaller};
-use cmtp_client_door::{IdentifiedUser, Lapse, Problem, SecretSides, User, WebSocket};
+use cmtp_client_door::{
+    CallDetails, CallResponse, ClientAddress, Lapse, Problem, User, is_websocket,
+};
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
 use cmtp_server_core::telemetry::AccessRecord;
@@ -31,7 +32,7 @@ impl Site {
         mut request: Request,
         identity: Identity,
         visit: &mut Visit<'_>,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
         let Visit { client, is_grpc, .. } = *visit;
         visit.line.set_user(&identity.user.id, identity.key_id());
         if visit.line.facts().is_some() {
@@ -41,17 +42,17 @@ impl Site {
         let presented = identity
             .is_unchecked()
             .then(|| Presented::of(request.headers(), client.address, &self.header_lists.read()));
-        let last_user = match &presented {
-            Some(presented) => self.add_caller(&mut request, presented, visit.line)?,
+        let unchecked = match &presented {
+            Some(presented) => Some(self.unchecked_caller(presented, visit.line)?),
             None => None,
         };
-        let party = match last_user {
+        let party = match unchecked.as_ref().and_then(|it| it.last_user.clone()) {
             Some(user) => Party::User(user),
             None if is_anonymous => Party::Anonymous(client.address),
             None => Party::User(identity.user.id.clone()),
         };
         let head = head_size(&request, &identity.user);
-        let is_websocket = request.extensions().get::<WebSocket>().is_some();
+        let is_websocket = is_websocket(request.extensions());
         let has_messages = is_grpc || is_websocket;
         let body = request.body();
         let body = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
@@ -76,20 +77,30 @@ impl Site {
         let journal = self.proofs.as_journal();
         let result = match (requested_proof(&request).map(str::to_owned), journal) {
             (Some(_), Some(journal)) if request.uri().path() == inline::EVIDENCE_PATH => {
-                Box::pin(journal.evidence(request, &owner, &permit.account)).await
+                Box::pin(journal.evidence(request, &owner, &permit.account))
+                    .await
+                    .map(CallResponse::from)
             }
             (Some(name), _) => {
                 let (head, _) = request.into_parts();
-                Box::pin(proofs::serve(&self.proofs, name, &head, &owner, &permit.account)).await
+                Box::pin(proofs::serve(&self.proofs, name, &head, &owner, &permit.account))
+                    .await
+                    .map(CallResponse::from)
             }
             (None, _) => {
-                request.extensions_mut().insert(lapse.clone());
                 let request = request.map(|body| {
                     Self::metered(body, &lapse, &permit, Role::Request, has_messages, None)
                 });
-                self.gateway
-                    .call_for(Self::user(user, lapse.clone(), &permit, client, head), request)
-                    .await
+                let details = CallDetails {
+                    user: Some(Self::user(user, lapse.clone(), &permit, client, head)),
+                    address: Some(ClientAddress(client.ip)),
+                    lapse: Some(lapse.clone()),
+                    unchecked,
+                    inline_proof: visit.inline_proof,
+                    span: visit.line.span(),
+                    sent_id: visit.line.facts().map(|facts| facts.sent.clone()),
+                };
+                self.gateway.call_with(details, request).await
             }
         };
         let mut response = match result {
@@ -99,16 +110,17 @@ impl Site {
             result => result?,
         };
         // An inline proof hides the type of its response.
-        let has_events = wants_events || is_events(response.headers().get(header::CONTENT_TYPE));
-        match has_events && method == Method::GET && !is_websocket && !has_length(&response) {
+        let has_events =
+            wants_events || is_events(response.http.headers().get(header::CONTENT_TYPE));
+        match has_events && method == Method::GET && !is_websocket && !has_length(&response.http) {
             true => Box::pin(permit.move_to_stream_slot()).await?,
-            false => permit.note_response(&response),
+            false => permit.note_response(&response.http),
         }
         // [DOR-36] Anyone who sees such a link gets the proof.
         let has_secret = uri.is_some_and(|uri| self.stores_secret(uri.path(), &response));
         match &presented {
             Some(presented) => {
-                if let Some(IdentifiedUser(user)) = response.extensions().get() {
+                if let Some(user) = &response.identified_user {
                     self.recent_users.add(presented, user);
                     visit.line.set_user(user, None);
                 }
@@ -119,37 +131,39 @@ impl Site {
             None => self.add_private_link(&mut response, &method, &owner, is_grpc, has_secret),
         }
         if let Some(KeyHeader(name)) = key_header {
-            response.headers_mut().append(header::VARY, name.into());
+            response.http.headers_mut().append(header::VARY, name.into());
         }
         // [INL-3] A shared cache must not give a plain response to a caller who asks for a proof.
-        if is_anonymous && journal.is_some() && might_be_shared(&method, response.headers()) {
+        if is_anonymous && journal.is_some() && might_be_shared(&method, response.http.headers()) {
             response
+                .http
                 .headers_mut()
                 .append(header::VARY, HeaderValue::from_static(inline::PROOF_HEADER));
         }
         let role = if is_grpc { Role::GrpcResponse } else { Role::Response };
-        let cut_cause = response.extensions_mut().remove();
-        Ok(response.map(|body| Self::metered(body, &lapse, &permit, role, has_messages, cut_cause)))
+        let cut_cause = response.cut_cause.take();
+        response.http = response
+            .http
+            .map(|body| Self::metered(body, &lapse, &permit, role, has_messages, cut_cause));
+        Ok(response)
     }
 
     /// Returns whether the proof of a call without a credential has a password or a token.
-    fn stores_secret(&self, path: &str, response: &Response) -> bool {
-        let sides =
-            response.extensions().get::<SecretSides>().filter(|it| it.request || it.response);
+    fn stores_secret(&self, path: &str, response: &CallResponse) -> bool {
+        let sides = response.secret_sides.filter(|it| it.request || it.response);
         sides.is_some_and(|sides| {
             let withheld = self.withheld.read().at(path);
             sides.request && !withheld.request
-                || sides.response && !withheld.has_response(response.status().as_u16())
+                || sides.response && !withheld.has_response(response.http.status().as_u16())
         })
     }
 
-    /// Adds the facts about an unchecked caller to a request. Returns the user that the API has last named.
-    fn add_caller(
+    /// Returns the facts about a caller whose credentials only the API checks.
+    fn unchecked_caller(
         &self,
-        request: &mut Request,
         presented: &Presented,
         line: &mut AccessRecord,
-    ) -> Result<Option<String>, Problem> {
+    ) -> Result<UncheckedCaller, Problem> {
         let fingerprint = match &presented.credential {
             Some(credential) => self.proofs.fingerprint(credential)?,
             None => None,
@@ -157,33 +171,29 @@ impl Site {
         if let Some(fingerprint) = &fingerprint {
             line.set_user(&DoorUser::of(Attribution::CREDENTIAL, fingerprint).id, None);
         }
-        let last_user = self.recent_users.find(presented);
-        request
-            .extensions_mut()
-            .insert(UncheckedCaller { fingerprint, last_user: last_user.clone() });
-        Ok(last_user)
+        Ok(UncheckedCaller { fingerprint, last_user: self.recent_users.find(presented) })
     }
 
     /// Adds the link to the proof, and keeps shared caches from giving the response to other users.
     fn add_private_link(
         &self,
-        response: &mut Response,
+        response: &mut CallResponse,
         method: &Method,
         owner: &Owner,
         is_grpc: bool,
         has_secret: bool,
     ) {
         // [DOR-13] A shared cache would give one anonymous caller's link to all others.
-        let is_shared =
-            owner.user == DoorUser::ANONYMOUS && is_for_shared_caches(method, response.headers());
+        let is_shared = owner.user == DoorUser::ANONYMOUS
+            && is_for_shared_caches(method, response.http.headers());
         if !is_shared && !has_secret {
             proofs::add_link(&*self.proofs, response, owner);
         }
         if !is_grpc {
-            vary_by_user(response.headers_mut());
+            vary_by_user(response.http.headers_mut());
         }
         if !is_shared && !is_grpc {
-            make_private(response.headers_mut());
+            make_private(response.http.headers_mut());
         }
     }
 
@@ -234,9 +244,11 @@ fn may_log_in(request: &Request) -> bool {
 }
 
 /// Returns whether the policies have denied a call, or a proof is another user's.
-fn is_denied(result: &Result<Response, Problem>) -> bool {
+fn is_denied(result: &Result<CallResponse, Problem>) -> bool {
     match result {
-        Ok(response) => response.status() == StatusCode::FORBIDDEN && Problem::is_in(response),
+        Ok(CallResponse { http, .. }) => {
+            http.status() == StatusCode::FORBIDDEN && Problem::is_in(http)
+        }
         Err(problem) => [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND].contains(&problem.status()),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::Response;
-use cmtp_client_door::{Lapse, Problem};
+use cmtp_client_door::{CallDetails, CallResponse, ClientAddress, Lapse, Problem};
 use cmtp_codec::http::DoorUser;
 
 use crate::site::call::LAYERS_SIZE;
@@ -70,9 +70,14 @@ impl Site {
         Entry { permit, lapse }: &Entry,
         client: Client,
         request: Request,
-    ) -> Result<Response, Problem> {
+    ) -> Result<CallResponse, Problem> {
         let user = Self::user(Arc::new(user), lapse.clone(), permit, client, LAYERS_SIZE);
-        self.gateway.call_for(user, request).await
+        let details = CallDetails {
+            user: Some(user),
+            address: Some(ClientAddress(client.ip)),
+            ..CallDetails::default()
+        };
+        self.gateway.call_with(details, request).await
     }
 }
 

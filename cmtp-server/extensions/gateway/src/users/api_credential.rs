@@ -4,8 +4,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, Method, header};
-use axum::response::Response;
-use cmtp_client_door::{IdentifiedUser, end_to_end};
+use cmtp_client_door::{CallResponse, end_to_end};
 use cmtp_codec::Digest;
 use cmtp_codec::http::{is_dropped, is_listed_not_secret, is_reserved, is_secret};
 use quick_cache::sync::Cache;
@@ -80,11 +79,12 @@ impl Presented {
         &self,
         method: &Method,
         has_query: bool,
-        response: &Response,
+        response: &CallResponse,
     ) -> bool {
+        let headers = response.http.headers();
         let is_shared = || match self.has_authorization {
-            true => might_be_shared_if_authorized(method, response.headers()),
-            false => might_be_shared(method, response.headers()),
+            true => might_be_shared_if_authorized(method, headers),
+            false => might_be_shared(method, headers),
         };
         if self.credential.is_some() {
             // The credential may be public, such as the key of a web application.
@@ -93,8 +93,8 @@ impl Presented {
         // Anyone who sees this link gets the proof. A query may have the API's key under any name.
         let is_personal = self.may_identify
             || has_query
-            || response.headers().contains_key(header::SET_COOKIE)
-            || response.extensions().get::<IdentifiedUser>().is_some();
+            || headers.contains_key(header::SET_COOKIE)
+            || response.identified_user.is_some();
         !is_personal && !is_shared()
     }
 }

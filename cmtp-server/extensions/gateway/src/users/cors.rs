@@ -5,7 +5,7 @@ use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client_core::in_process::ErrorWord;
-use cmtp_client_door::{Problem, WebSocket, is_same_origin};
+use cmtp_client_door::{Problem, is_same_origin, is_websocket};
 use cmtp_server_core::config::WebOrigin;
 
 use crate::users::headers::remove_all;
@@ -77,7 +77,7 @@ impl Cors {
     fn check_credentials(&self, request: &Request) -> Result<(), Problem> {
         let is_unlisted = match self {
             Self::Allowed(origin) => origin == ANY,
-            Self::LeftToApi => request.extensions().get::<WebSocket>().is_some(),
+            Self::LeftToApi => is_websocket(request.extensions()),
             Self::Off | Self::SameOrigin | Self::Forbidden | Self::Unchecked => false,
         };
         let is_automatic = |value: &HeaderValue| {

@@ -222,6 +222,7 @@ impl Authenticator {
     pub(crate) async fn authenticate(
         &self,
         request: &mut Request,
+        has_inline_proof: bool,
         stranger: Stranger<'_>,
         record: &mut AccessRecord,
     ) -> Result<Identity, Problem> {
@@ -231,7 +232,10 @@ impl Authenticator {
         let needs_key =
             keys.is_empty() && !has_bearer(request.headers()) && !self.allows_anonymous();
         let is_known = |key: &[u8]| self.keys.borrow().contains_key(&ApiKey::hash(key));
-        keys.extend(take_provider_keys(request, |key| needs_key || is_known(key)));
+        // An inline proof binds only the usual headers, so a proxy could change the user with another.
+        if !has_inline_proof {
+            keys.extend(take_provider_keys(request, |key| needs_key || is_known(key)));
+        }
         keys.dedup();
         let headers = request.headers();
         let identity = match &keys[..] {

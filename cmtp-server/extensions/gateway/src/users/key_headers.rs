@@ -2,7 +2,6 @@
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cmtp_client_door::InlineProof;
 use cmtp_codec::http::with_hyphens;
 use cmtp_server_core::config::ApiKey;
 
@@ -27,10 +26,6 @@ pub(super) fn take_provider_keys(
     request: &mut Request,
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Vec<Vec<u8>> {
-    // An inline proof binds only the usual headers, so a proxy could change the user with another.
-    if request.extensions().get::<InlineProof>().is_some() {
-        return Vec::new();
-    }
     let found = provider_keys(request.headers()).filter(|(_, key)| is_wanted(key.as_bytes()));
     let mut keys = Vec::new();
     for (name, key) in Vec::from_iter(found.map(|(name, key)| (name.clone(), key.clone()))) {

@@ -40,13 +40,16 @@ impl JournalProofs {
         Ok(uncached("application/did+json", format!("{body:#}\n").into()))
     }
 
-    /// [INL-1] Notes a request's wish for a proof in its response.
-    pub(crate) fn take_inline_request(&self, request: &mut Request) -> Result<(), Problem> {
-        InlineProof::take(request)?;
-        match request.extensions().get::<InlineProof>() {
-            Some(_) => self.node.latest()?.live.check_gives_evidence().map_err(problem),
-            None => Ok(()),
+    /// [INL-1] Takes a request's wish for a proof in its response.
+    pub(crate) fn take_inline_request(
+        &self,
+        request: &mut Request,
+    ) -> Result<Option<InlineProof>, Problem> {
+        let inline_proof = InlineProof::take(request)?;
+        if inline_proof.is_some() {
+            self.node.latest()?.live.check_gives_evidence().map_err(problem)?;
         }
+        Ok(inline_proof)
     }
 
     /// [INL-10] Responds to a request for a key list, a roster, an inclusion proof, a timestamp or an export.
