@@ -7,16 +7,14 @@ use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backend::Backend;
 use crate::memory::Memory;
 use crate::recent::Recent;
 use crate::scope::Scope;
 use crate::warnings::Warnings;
 
-/// The parts of a gateway that the mappings for an API and for targets both use.
+/// The parts of a gateway that all of its mappings use.
 #[derive(Debug)]
 pub(super) struct Context {
-    pub(super) backend: Backend,
     pub(super) scope: Scope,
     pub(super) memory: Arc<Memory>,
     pub(super) recent: Recent,

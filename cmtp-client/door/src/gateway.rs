@@ -11,7 +11,6 @@ use cmtp_client_core::evidence::EvidenceSource;
 use cmtp_client_core::https::HttpsNode;
 use cmtp_client_core::in_process::ErrorLog;
 use cmtp_client_core::{Channel, LogBroken};
-use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -69,8 +68,7 @@ use crate::warnings::Warnings;
 #[derive(Debug)]
 pub struct Gateway {
     context: Arc<Context>,
-    api: Option<Arc<ApiProxy>>,
-    https: Option<HttpsProxy>,
+    mapping: Mapping,
     recent: Recent,
     allows_cors: bool,
     /// Derives the owner of a proof from its user.
@@ -78,14 +76,21 @@ pub struct Gateway {
     upkeep: Option<Upkeep>,
 }
 
-/// The parts in which gateways differ.
+/// The way in which a gateway converts requests, with the node that it sends them to.
+#[derive(Debug)]
+enum Mapping {
+    /// Paths are those of one API.
+    Api(Arc<ApiProxy>),
+    /// Paths name the targets of a node.
+    Targets(Box<RemoteNode>),
+    /// Paths are those of one API, and the node's HTTPS listener converts each request.
+    Https(HttpsProxy),
+}
+
+/// The parts in which gateways differ, besides their [`Mapping`].
 struct Parts {
-    backend: Backend,
-    https: Option<HttpsProxy>,
     scope: Scope,
     memory: Arc<Memory>,
-    /// The API's name, and the peer that serves it.
-    api: Option<(ApiName, Option<PublicKey>)>,
     allows_cors: bool,
     record_recent: bool,
     upkeep: Option<Upkeep>,
@@ -103,17 +108,17 @@ impl Gateway {
         let upkeep = api
             .as_ref()
             .map(|api| Upkeep::start(api.upkeep.clone(), &api.proofs.amender(), &source));
-        let node = RemoteNode::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs)));
-        Self::assemble(Parts {
-            backend: Backend::Remote(Box::new(node)),
-            https: None,
-            scope,
-            memory: Arc::default(),
-            allows_cors: api.as_ref().is_some_and(|api| api.allows_cors),
-            api: api.map(|ApiConfig { name, peer, .. }| (name, peer)),
-            record_recent,
-            upkeep,
-            warn,
+        let proofs = api.as_ref().map(|api| Arc::clone(&api.proofs));
+        let node = Box::new(RemoteNode::new(channel, peers, proofs));
+        let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
+        let parts =
+            Parts { scope, memory: Arc::default(), allows_cors, record_recent, upkeep, warn };
+        Self::assemble(parts, move |context| match api {
+            Some(ApiConfig { name, peer, .. }) => {
+                let backend = Backend::Remote(node);
+                Mapping::Api(Arc::new(ApiProxy { context, backend, name, peer }))
+            }
+            None => Mapping::Targets(node),
         })
     }
 
@@ -130,26 +135,22 @@ impl Gateway {
         let GatewayConfig { mut scope, warn, .. } = config;
         scope.include_root(node.api());
         let upkeep = Upkeep::start(upkeep, &proofs.amender(), &EvidenceSource::Https(node.clone()));
-        Self::assemble(Parts {
-            backend: Backend::Https,
+        let parts = Parts {
             scope,
             memory: Arc::default(),
-            api: Some((node.api().clone(), None)),
-            https: Some(HttpsProxy::new(node, proofs)),
             allows_cors: false,
             record_recent: false,
             upkeep: Some(upkeep),
             warn,
-        })
+        };
+        Self::assemble(parts, move |_context| Mapping::Https(HttpsProxy::new(node, proofs)))
     }
 
-    fn assemble(parts: Parts) -> Arc<Self> {
-        let Parts { backend, https, scope, memory, api, allows_cors, record_recent, upkeep, warn } =
-            parts;
+    fn assemble(parts: Parts, mapping: impl FnOnce(Arc<Context>) -> Mapping) -> Arc<Self> {
+        let Parts { scope, memory, allows_cors, record_recent, upkeep, warn } = parts;
         let closing = CancellationToken::new();
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
-                backend,
                 scope,
                 memory,
                 recent: Recent::new(record_recent),
@@ -160,11 +161,9 @@ impl Gateway {
                 closing,
                 gateway: this.clone(),
             });
-            let api = api.map(|(name, peer)| {
-                Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
-            });
+            let mapping = mapping(Arc::clone(&context));
             let recent = context.recent.handle();
-            Self { recent, context, api, https, allows_cors, owners: RandomState::new(), upkeep }
+            Self { recent, context, mapping, allows_cors, owners: RandomState::new(), upkeep }
         })
     }
 
@@ -174,9 +173,10 @@ impl Gateway {
     /// # Errors
     /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
     pub async fn check_api(&self) -> Result<(), RoutesError> {
-        let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
-        let Some(node) = self.context.backend.remote() else { return Ok(()) };
-        node.api_route(&api.name, false).await.map(drop)
+        match &self.mapping {
+            Mapping::Api(api) if api.peer.is_none() => api.backend.check_api(&api.name).await,
+            _ => Ok(()),
+        }
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -187,7 +187,7 @@ impl Gateway {
     /// Returns a router that forwards every path to the node, with the checks of
     /// [`guard`](guard::guard). Use it on a Unix socket, where `Host` is a placeholder.
     pub fn router(self: &Arc<Self>) -> Router {
-        self.router_with(Policy { accepts_any_label: true, has_page: self.api.is_none() })
+        self.router_with(Policy { accepts_any_label: true, has_page: !self.has_api() })
     }
 
     /// Like [`Gateway::router`], for a TCP port on the loopback interface: `Host` must be
@@ -230,12 +230,11 @@ impl Gateway {
     /// # Errors
     /// [`RoutesError`] gives the cause and the fix.
     pub async fn check_door(&self) -> Result<(), RoutesError> {
-        let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
-        let Some(node) = self.context.backend.remote() else { return Ok(()) };
-        node.check_connection().await?;
-        node.api_route(&api.name, true).await?;
-        node.maintain_removed_users().await;
-        Ok(())
+        match &self.mapping {
+            Mapping::Api(api) => api.backend.check_door(&api.name).await,
+            Mapping::Targets(_) => Err(RoutesError::Unsupported),
+            Mapping::Https(_) => Ok(()),
+        }
     }
 
     /// Checks that the node's operator has not removed the user `id` of this shared door.
@@ -243,14 +242,20 @@ impl Gateway {
     /// # Errors
     /// The user was removed, or the door has never reached the node.
     pub async fn check_user(&self, id: &str) -> Result<(), Problem> {
-        let Some(node) = self.context.backend.remote() else { return Ok(()) };
-        node.check_user(id).await
+        match &self.mapping {
+            Mapping::Api(api) => api.backend.check_user(id).await,
+            Mapping::Targets(node) => node.check_user(id).await,
+            Mapping::Https(_) => Ok(()),
+        }
     }
 
     /// Returns `false` only if the node tells this shared door that its operator has removed nobody.
     pub async fn may_have_removals(&self) -> bool {
-        let Some(node) = self.context.backend.remote() else { return true };
-        node.may_have_removals().await
+        match &self.mapping {
+            Mapping::Api(api) => api.backend.may_have_removals().await,
+            Mapping::Targets(node) => node.may_have_removals().await,
+            Mapping::Https(_) => true,
+        }
     }
 
     /// Checks that the gateway could store a small proof.
@@ -258,15 +263,15 @@ impl Gateway {
     /// # Errors
     /// The disk is full, or the directory is not writable.
     pub fn check_space(&self) -> Result<(), Problem> {
-        match self.context.backend.remote() {
-            Some(node) => node.check_space(0),
-            None => Ok(()),
+        match &self.mapping {
+            Mapping::Api(api) => api.backend.check_space(0),
+            Mapping::Targets(_) | Mapping::Https(_) => Ok(()),
         }
     }
 
     /// Returns whether the API's route leaves requests from other sites' pages to the API.
     pub async fn leaves_cors_to_api(&self) -> bool {
-        let Some(api) = &self.api else { return false };
+        let Mapping::Api(api) = &self.mapping else { return false };
         api.handles_cors().await
     }
 
@@ -294,6 +299,10 @@ impl Gateway {
         self.context.errors.log(|| message.to_owned());
     }
 
+    const fn has_api(&self) -> bool {
+        !matches!(self.mapping, Mapping::Targets(_))
+    }
+
     fn router_with(self: &Arc<Self>, policy: Policy) -> Router {
         let respond = move |State(gateway): State<Arc<Self>>, http| gateway.respond(http, policy);
         Router::new().fallback(respond).with_state(Arc::clone(self))
@@ -316,7 +325,7 @@ impl Gateway {
             Err(problem) => Err(problem),
         };
         let mut response = responder.finish(&self, result);
-        if self.api.is_none() {
+        if !self.has_api() {
             guard::add_default_headers(response.headers_mut());
         }
         response
@@ -325,7 +334,7 @@ impl Gateway {
     /// Overrules the rejection of another site's page if both the route and the door's user agree.
     /// The page calls with that user's identity, so the node's operator cannot decide alone.
     async fn check_cors(&self, foreign: Problem) -> Result<(), Problem> {
-        if self.api.is_none() {
+        if !self.has_api() {
             return Err(foreign);
         }
         if self.allows_cors && self.leaves_cors_to_api().await {
@@ -350,40 +359,50 @@ impl Gateway {
         hop::check_transfer_coding(http.headers())?;
         if websocket::is_requested(http.headers()) {
             let unsupported = |cause| Err(websocket::unsupported().because(cause));
-            if self.api.is_none() {
+            if !self.has_api() {
                 return unsupported("start a door for one API with --for API");
             }
             if !websocket::is_websocket(http.extensions()) {
                 return unsupported("a handshake is a GET over HTTP/1.1, without a body");
             }
         }
-        if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
+        if self.has_api()
+            && let Some(response) = hop::answer_options(&mut http)
+        {
             return Ok(response.into());
         }
         if self.context.closing.is_cancelled() {
             return Err(Problem::unavailable("the door is stopping"));
         }
-        if let Some(https) = &self.https {
-            return Box::pin(https.forward(&self.context, http)).await.map(CallResponse::from);
-        }
-        match &self.api {
-            Some(api) if reflection::is_reflection(&http) => {
+        match &self.mapping {
+            Mapping::Api(api) if reflection::is_reflection(&http) => {
                 Ok(reflection::reflect(Arc::clone(api), details, http).into())
             }
-            Some(api) => api.forward(details, http).await,
-            None if has_user => Err(Problem::bad_gateway("a shared door needs an API")),
-            None if grpc::is_call(&http) => {
+            Mapping::Api(api) => api.forward(details, http).await,
+            Mapping::Targets(_) if has_user => {
+                Err(Problem::bad_gateway("a shared door needs an API"))
+            }
+            Mapping::Targets(_) if grpc::is_call(&http) => {
                 let detail = "gRPC needs a door for one API; start it with --for API";
                 Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
             }
-            None => Box::pin(call_target(&self.context, http)).await.map(CallResponse::from),
+            Mapping::Targets(node) => {
+                Box::pin(call_target(&self.context, node, http)).await.map(CallResponse::from)
+            }
+            Mapping::Https(https) => {
+                Box::pin(https.forward(&self.context, http)).await.map(CallResponse::from)
+            }
         }
     }
 
     /// Returns the first inconsistency found in the node's log, if any. From then on, requests fail
     /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
-        self.context.backend.remote()?.broken_log()
+        match &self.mapping {
+            Mapping::Api(api) => api.backend.broken_log(),
+            Mapping::Targets(node) => node.broken_log(),
+            Mapping::Https(_) => None,
+        }
     }
 }
 
@@ -394,16 +413,17 @@ impl Gateway {
     pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
         let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
         scope.include_root(&name);
-        Self::assemble(Parts {
-            backend: Backend::Local(node),
-            https: None,
+        let parts = Parts {
             scope,
             memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
-            api: Some((name, None)),
             allows_cors: false,
             record_recent: false,
             upkeep: None,
             warn: GatewayConfig::default().warn,
+        };
+        let backend = Backend::Local(node);
+        Self::assemble(parts, move |context| {
+            Mapping::Api(Arc::new(ApiProxy { context, backend, name, peer: None }))
         })
     }
 
@@ -421,7 +441,11 @@ impl Gateway {
 
     /// Returns the name of its API, if it has one.
     pub fn api_name(&self) -> Option<&ApiName> {
-        self.api.as_ref().map(|api| &api.name)
+        match &self.mapping {
+            Mapping::Api(api) => Some(&api.name),
+            Mapping::Targets(_) => None,
+            Mapping::Https(https) => Some(https.api_name()),
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use cmtp_spec::{Status, Step};
 use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::backend::Backend;
 use crate::backend::received::{Proof, Received};
 use crate::backend::relay::Relay;
 use crate::backend::routes::{InputKind, Route};
@@ -41,6 +42,7 @@ use crate::user::{ClientAddress, Share};
 #[derive(Debug)]
 pub(crate) struct ApiProxy {
     pub(crate) context: Arc<Context>,
+    pub(crate) backend: Backend,
     pub(crate) name: ApiName,
     /// The peer of the node that serves the API.
     pub(crate) peer: Option<PublicKey>,
@@ -70,19 +72,14 @@ impl ApiProxy {
         let is_grpc = grpc::is_call(&http);
         let (mut head, body) = http.into_parts();
         let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
-        let body_max = self.context.backend.body_max().await?;
+        let body_max = self.backend.body_max().await?;
         let mut route = self.route(has_user).await?;
         let mut request = self.read(&head, &details, &route, is_grpc)?;
         if let Some(user) = &details.user {
             // An HTTP/2 request without a body has no length. Its denial must reach the journal too.
             let length = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
             let ApiRequest { target, headers: Headers { fields, .. }, .. } = &request;
-            self.context.backend.screen(LocalHead {
-                user: &user.identity,
-                target,
-                fields,
-                length,
-            })?;
+            self.backend.screen(LocalHead { user: &user.identity, target, fields, length })?;
         }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = details.user.as_ref().map_or_else(own_share, |user| user.share.clone());
@@ -105,10 +102,7 @@ impl ApiProxy {
             // The route may be newer.
             request = self.read(&head, &details, &route, is_grpc)?;
         }
-        let remote = self.context.backend.remote();
-        if let Some(node) = remote {
-            node.check_space(body.whole.len())?;
-        }
+        self.backend.check_space(body.whole.len())?;
         let call = Arc::new(Call { head, body, details, share, is_grpc });
         let mut may_repeat = self.peer.is_none();
         loop {
@@ -122,9 +116,7 @@ impl ApiProxy {
             if !may_repeat || response.http.extensions().get::<MayBeOutdated>().is_none() {
                 return Ok(response);
             }
-            if let Some(node) = remote {
-                node.forget(&route).await;
-            }
+            self.backend.forget_route(&route).await;
             route = self.route(has_user).await?;
             request = self.read(&call.head, &call.details, &route, is_grpc)?;
             may_repeat = false;
@@ -140,14 +132,15 @@ impl ApiProxy {
     async fn route(&self, as_door: bool) -> Result<Arc<Route>, Problem> {
         match self.peer {
             Some(_) => Ok(Arc::new(Route::at_peer(&self.name))),
-            None => self.context.backend.api_route(&self.name, as_door).await,
+            None => self.backend.api_route(&self.name, as_door).await,
         }
     }
 
     /// Returns the route as the node has it now, unless `route` is new itself.
     async fn newer_route(&self, route: Arc<Route>, as_door: bool) -> Result<Arc<Route>, Problem> {
-        let Some(node) = self.context.backend.remote() else { return Ok(route) };
-        node.forget_unless_new(&route).await;
+        if !self.backend.expire_route(&route).await {
+            return Ok(route);
+        }
         Box::pin(self.route(as_door)).await
     }
 
@@ -162,9 +155,9 @@ impl ApiProxy {
         ApiRequest::read(head, details, &self.name, route, is_grpc, self.scope())
     }
 
-    /// Returns `None` for the node's own listener, which has the whole API in its scope.
+    /// Returns the scope that targets must be checked against, if any.
     fn scope(&self) -> Option<&Scope> {
-        self.context.backend.remote().map(|_| &self.context.scope)
+        self.backend.needs_scope_check().then_some(&self.context.scope)
     }
 
     /// Like [`Self::send`], with the path that the body gives a request to an MCP route.
@@ -227,7 +220,7 @@ impl ApiProxy {
         }
         let token = match inline {
             Some(inline) => Some(inline.token),
-            None => self.context.backend.link_token(user)?,
+            None => self.backend.link_token(user)?,
         };
         if let Some(token) = token {
             request = request.public_salt(token.salt());
@@ -236,10 +229,8 @@ impl ApiProxy {
             request = request.inline_token(inline.token.0);
         }
         // [DOR-21] The node's own listener signs a read only for an inline proof or a duplex call.
-        if self.context.backend.remote().is_none() && inline.is_none() && input.is_none() {
-            request = request.unsigned();
-        }
-        let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
+        let must_sign = inline.is_some() || input.is_some();
+        let (mut request, signer) = self.backend.prepare(request, body.len(), must_sign).await?;
         if let Some(input) = input {
             input.start(&mut request, signer, self.context.stopping.clone(), details.lapsed());
         }
@@ -305,15 +296,13 @@ impl ApiProxy {
         sender: Option<Sender>,
         call: &Call,
     ) -> Result<CallResponse, Problem> {
-        let Context { backend, recent, .. } = &*self.context;
+        let Context { warnings, recent, .. } = &*self.context;
         let share = &call.share;
         let user = call.details.user.as_ref();
         // The link of such a call would open without any credential.
         let is_open = user.is_some_and(|it| it.identity.id == DoorUser::ANONYMOUS)
             && sender.as_ref().is_none_or(|it| it.unchecked.fingerprint.is_none());
-        let received = backend
-            .call(relay, sender, share.owner, &self.context.warnings, &self.context.recent)
-            .await?;
+        let received = self.backend.call(relay, sender, share.owner, warnings, recent).await?;
         let journal_index = received.journal_index();
         let is_journaled = journal_index.is_some();
         let identified_user = received.identified_user();
@@ -365,7 +354,7 @@ impl ApiProxy {
                 }
                 drop(complete);
                 let (method, status) = (relay.method.as_str(), response.status().as_u16());
-                let recorded = backend.store(relay.id(), share.owner, proof).await;
+                let recorded = self.backend.store(relay.id(), share.owner, proof).await;
                 recent.add(|| {
                     Exchange::new(relay.request.origin(), method, status).with(recorded.recent)
                 });
@@ -390,9 +379,7 @@ impl ApiProxy {
             }
         };
         // The proof is stored first, because it is evidence against such a node.
-        if let Some(node) = backend.remote() {
-            node.check_log_after(relay)?;
-        }
+        self.backend.check_log_after(relay)?;
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
         }

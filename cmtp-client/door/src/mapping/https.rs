@@ -14,7 +14,7 @@ use cmtp_client_core::https::{
 };
 use cmtp_client_core::message::response::ResponseView;
 use cmtp_codec::Message;
-use cmtp_codec::http::{McpCall, McpEndpoint, is_reserved, is_signature, strip_origin};
+use cmtp_codec::http::{ApiName, McpCall, McpEndpoint, is_reserved, is_signature, strip_origin};
 use tokio::time::timeout;
 
 use crate::backend::https_stream::HttpsStream;
@@ -60,6 +60,10 @@ struct Call {
 impl HttpsProxy {
     pub(crate) fn new(node: HttpsNode, proofs: Arc<ProofStore>) -> Self {
         Self { route: Arc::new(Route::at_peer(node.api())), node, proofs }
+    }
+
+    pub(crate) fn api_name(&self) -> &ApiName {
+        self.node.api()
     }
 
     /// Forwards a request once, and stores the proof before the response leaves.

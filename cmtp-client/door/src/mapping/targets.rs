@@ -27,10 +27,9 @@ use crate::server::body::read_body;
 /// Forwards a request to the target that its path names.
 pub(crate) async fn call_target(
     context: &Arc<Context>,
+    node: &RemoteNode,
     http: Request,
 ) -> Result<Response, Problem> {
-    let node =
-        context.backend.remote().ok_or_else(|| Problem::bad_gateway("the door needs an API"))?;
     let (head, body) = http.into_parts();
     let target = read_target(context, node, head.uri.path()).await?;
     let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
