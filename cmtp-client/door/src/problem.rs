@@ -168,13 +168,13 @@ impl Problem {
         Self {
             status: http,
             original: sent,
-            title: match http.canonical_reason().filter(|_| is_of_service) {
-                Some(reason) => reason.to_owned(),
-                None => status.to_string(),
+            title: match http.canonical_reason() {
+                Some(reason) if is_of_service => reason.to_owned(),
+                _ => status.to_string(),
             },
             detail,
             remedy: answer.remedy().map(str::to_owned),
-            retry_after: answer.retry_after().filter(|_| !must_not_repeat),
+            retry_after: if must_not_repeat { None } else { answer.retry_after() },
             is_outcome_unknown,
             is_of_service,
             word: match answer.refused_at() {

@@ -86,7 +86,8 @@ impl User {
         let user = self.identity.field().map_err(|error| {
             Problem::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, error.to_string())
         })?;
-        let scheme = Field::new(binding::HTTP_SCHEME, "https").ok().filter(|_| self.is_https);
+        let scheme =
+            if self.is_https { Field::new(binding::HTTP_SCHEME, "https").ok() } else { None };
         Ok([user].into_iter().chain(scheme))
     }
 }

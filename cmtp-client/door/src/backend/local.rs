@@ -210,7 +210,9 @@ impl LocalStream {
             self.bodies.extend(self.reader.frames.as_mut().map(FrameWriter::take));
             for link in links {
                 if let Link::Layer(layer @ Layer { step: Step::SEGMENT, .. }) = link {
-                    self.bodies.extend(body_of(&layer).filter(|_| !is_framed));
+                    if !is_framed {
+                        self.bodies.extend(body_of(&layer));
+                    }
                     self.last_segment = Some(layer);
                 }
             }

@@ -138,7 +138,10 @@ impl Chunks {
 
     /// Returns the length that the service announced for the body.
     pub(crate) fn announced_length(&self) -> Option<u64> {
-        announced_length(self.head().ok().filter(|_| !self.is_framed())?)
+        if self.is_framed() {
+            return None;
+        }
+        announced_length(self.head().ok()?)
     }
 
     /// Returns whether its bytes are frames, which say themselves that a stream was cut.
@@ -198,7 +201,10 @@ impl StreamEnd {
     }
 
     pub(crate) fn cut_because(&self) -> Option<&str> {
-        self.last_segment.as_ref().filter(|_| self.is_cut())?.text(FieldIndex::DETAIL)
+        if !self.is_cut() {
+            return None;
+        }
+        self.last_segment.as_ref()?.text(FieldIndex::DETAIL)
     }
 }
 

@@ -201,7 +201,7 @@ impl ApiProxy {
             headers.fields.extend(details.address.and_then(ClientAddress::field));
         }
         let is_write = target.is_write();
-        let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
+        let cancel = if is_write { route.api.as_ref().and_then(|api| api.cancel) } else { None };
         let departure =
             (cancel == Some(true) || input.is_some() && !is_write).then(CancellationToken::new);
         // The server drops this future once the client has left.
@@ -353,7 +353,8 @@ impl ApiProxy {
                     response.extensions_mut().insert(inline.framed(complete.view().serve_layer()));
                 }
                 drop(complete);
-                let (method, status) = (relay.method.as_str(), response.status().as_u16());
+                let method = relay.method.as_str();
+                let status = response.status().as_u16();
                 let recorded = self.backend.store(relay.id(), share.owner, proof).await;
                 recent.add(|| {
                     Exchange::new(relay.request.origin(), method, status).with(recorded.recent)

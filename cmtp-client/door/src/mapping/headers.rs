@@ -16,8 +16,8 @@ pub(crate) fn normalize(request: &mut Request) {
     let host = request.uri().authority().and_then(|it| HeaderValue::from_str(it.as_str()).ok());
     let headers = request.headers_mut();
     // RFC 9113 section 8.3.1 and RFC 9112 section 3.2.2. A missing or repeated `Host` stays an error.
-    if let Some(host) =
-        host.filter(|_| is_http2 || headers.get_all(header::HOST).iter().count() == 1)
+    if let Some(host) = host
+        && (is_http2 || headers.get_all(header::HOST).iter().count() == 1)
     {
         headers.insert(header::HOST, host);
     }

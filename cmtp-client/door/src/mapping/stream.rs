@@ -85,7 +85,9 @@ impl ResponseStream {
     /// aborted, or ends with a gRPC error.
     pub(super) fn into_body(self) -> Body {
         let (sender, receiver) = mpsc::channel(1);
-        let (context, is_write, is_grpc) = (Arc::clone(&self.context), self.is_write, self.is_grpc);
+        let context = Arc::clone(&self.context);
+        let is_write = self.is_write;
+        let is_grpc = self.is_grpc;
         tokio::spawn(context.track(self.run(sender)));
         let next = move |receiver: Option<mpsc::Receiver<Part>>| async move {
             let mut receiver = receiver?;
@@ -107,7 +109,9 @@ impl ResponseStream {
         let (client, mut last) = match forwarded {
             Ok(Some(last)) => (Some(client), last),
             Ok(None) => {
-                if let Some(cause) = self.chunks.cut_cause().filter(|_| !client.is_closed()) {
+                if let Some(cause) = self.chunks.cut_cause()
+                    && !client.is_closed()
+                {
                     cause.set(if self.context.closing.is_cancelled() { STOPPING } else { UNREAD });
                 }
                 drop(client);

@@ -125,8 +125,8 @@ impl<'a> HttpConnection<'a> {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(self.idle_timeout);
         http.max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX).max_headers(HEADERS_MAX);
-        let (router, is_http_10) =
-            (TowerToHyperService::new(self.router.clone()), AtomicBool::new(false));
+        let router = TowerToHyperService::new(self.router.clone());
+        let is_http_10 = AtomicBool::new(false);
         let half_close = HalfClose::default();
         let tunnel = Tunnel::default();
         let service = service_fn(|request: Request<Incoming>| {

@@ -84,8 +84,8 @@ pub(crate) fn single<'a>(
     name: &HeaderName,
 ) -> Result<Option<&'a str>, Problem> {
     let mut values = headers.get_all(name).iter();
-    let (first, second) = (values.next(), values.next());
-    if second.is_some() {
+    let first = values.next();
+    if values.next().is_some() {
         return Err(Problem::bad_request(format!("duplicate {name} header; send only one")));
     }
     let text = first.map(HeaderValue::to_str).transpose();

@@ -38,8 +38,11 @@ pub(super) async fn page(
         (search, found) = search.next(look, room).await?;
         skipped.add(found.skipped);
         for call in found.calls {
-            if call.unsearched.is_some() { &mut unsearched } else { &mut calls }
-                .push(call.json(look));
+            if call.unsearched.is_some() {
+                unsearched.push(call.json(look));
+            } else {
+                calls.push(call.json(look));
+            }
         }
     }
     let mut page = json!({ "calls": calls, "unsearched": unsearched, "live": live.to_string() });

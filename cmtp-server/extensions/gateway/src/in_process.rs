@@ -112,13 +112,12 @@ impl Current {
 impl LocalNode for InProcess {
     fn route(&self, api: &ApiName) -> Result<Arc<Route>, Problem> {
         let current = self.latest()?;
-        let route = current
-            .routes
-            .get(api)
-            .filter(|_| current.session.is_enrolled(current.node.pipeline(), api));
-        route.cloned().ok_or_else(|| {
-            Problem::unavailable(format!("the node does not serve the API {api} now"))
-        })
+        match current.routes.get(api) {
+            Some(route) if current.session.is_enrolled(current.node.pipeline(), api) => {
+                Ok(Arc::clone(route))
+            }
+            _ => Err(Problem::unavailable(format!("the node does not serve the API {api} now"))),
+        }
     }
 
     fn body_max(&self) -> Result<u64, Problem> {

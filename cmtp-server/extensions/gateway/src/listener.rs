@@ -133,8 +133,8 @@ impl Frontend {
                 ));
                 return None;
             }
-            let (door, tls) =
-                (Arc::clone(self), (!self.certificates.is_plain()).then(|| tls.clone()));
+            let door = Arc::clone(self);
+            let tls = if self.certificates.is_plain() { None } else { Some(tls.clone()) };
             // Boxed, because the task would have two copies of this large future.
             Some(connections.track_future(Box::pin(async move {
                 door.metrics.connections.inc();

@@ -94,10 +94,10 @@ pub enum Format {
 impl Owner {
     /// Returns the name under which the owner's exports and inclusion proofs count.
     fn quota_name(&self) -> String {
-        match self.address.filter(|_| self.user == DoorUser::ANONYMOUS) {
+        match self.address {
             // Nothing has checked this user's credential, so each new one would get its own quota.
-            Some(address) => address.to_string(),
-            None => self.user.clone(),
+            Some(address) if self.user == DoorUser::ANONYMOUS => address.to_string(),
+            _ => self.user.clone(),
         }
     }
 }
@@ -191,7 +191,8 @@ pub async fn serve(
     let accepts_html =
         head.headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
     let format = Format::of(head.uri.query().unwrap_or_default())?;
-    let (opener, holder) = (Arc::clone(source), owner.clone());
+    let opener = Arc::clone(source);
+    let holder = owner.clone();
     let opening = async move {
         let mut proof = opener.open(&name, &holder, allows_partial).await?;
         if wants_keys {
@@ -332,9 +333,13 @@ async fn export(
 /// Verifies and renders a proof. Returns its file if it is too large for a page, or does not verify.
 async fn page_or_download(proof: Proof, account: &Arc<Account>) -> Result<Response, Problem> {
     let (proof, is_whole) = gather(proof, PAGE_MAX, account).await?;
-    let (stored, node, name) = (proof.start.clone(), proof.node, proof.file_name.clone());
+    let stored = proof.start.clone();
+    let node = proof.node;
+    let name = proof.file_name.clone();
     let render = move || {
-        let stored = Some(stored).filter(|_| is_whole)?;
+        if !is_whole {
+            return None;
+        }
         let exchange = evaluate(stored.clone(), &Expectations::of_node(node)).exchange?;
         Some(Bytes::from(cmtp_view::page_with_download(&exchange.replay, &name, &stored)))
     };

@@ -201,11 +201,13 @@ impl Site {
             Err(problem) => Err(problem),
         };
         // [DOR-31] The API's own metadata takes precedence.
-        let resource = visit.resource.as_ref().filter(|_| lacks_json(&result));
-        let metadata = resource.and_then(|it| {
-            let audiences = self.authenticator.audiences();
-            it.metadata(&issuers.urls(), audiences.configured.as_deref())
-        });
+        let metadata = match &visit.resource {
+            Some(resource) if lacks_json(&result) => {
+                let audiences = self.authenticator.audiences();
+                resource.metadata(&issuers.urls(), audiences.configured.as_deref())
+            }
+            _ => None,
+        };
         let mut response = match metadata {
             Some(metadata) => metadata,
             None => {

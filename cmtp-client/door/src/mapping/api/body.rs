@@ -50,7 +50,8 @@ impl CallBody {
         let (kind, read) = if websocket::is_websocket(&head.extensions) {
             (InputKind::WebSocket, Err(Unread::Open(websocket::unsupported())))
         } else if is_grpc {
-            let (path, cause) = (head.uri.path(), route.lacks(InputKind::Grpc, is_searched));
+            let path = head.uri.path();
+            let cause = route.lacks(InputKind::Grpc, is_searched);
             let open = OpenRequest::new(errors, path, cause);
             let may_stream = cause.is_none() && !is_standard_read(path);
             (InputKind::Grpc, grpc::read_request(&mut reader, max, memory, may_stream, open).await)

@@ -76,7 +76,8 @@ impl ApiRequest {
         let is_searched = head.method == Method::POST
             && (!is_write || route.searches)
             && BodyFormat::of(kind).is_some();
-        let (mut headers, mut dropped) = (Headers::default(), Vec::new());
+        let mut headers = Headers::default();
+        let mut dropped = Vec::new();
         for (name, value) in [(binding::HTTP_METHOD, method), (binding::HTTP_PATH, &text)] {
             let field = Field::new(name, headers.copy_of(value.as_bytes()));
             headers.fields.push(field.map_err(|error| Problem::bad_request(error.to_string()))?);
@@ -102,7 +103,9 @@ impl ApiRequest {
             }
         }
         dropped.dedup();
-        if let Some(scope) = scope.filter(|_| mcp.is_none()) {
+        if let Some(scope) = scope
+            && mcp.is_none()
+        {
             let mut readings = path.readings(api, is_write);
             if is_websocket {
                 readings.extend(path.readings(api, false));

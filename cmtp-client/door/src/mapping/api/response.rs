@@ -71,7 +71,7 @@ impl HttpClient<'_> {
                 };
                 let others = Vec::from_iter(headers.keys().filter(is_other).cloned());
                 self.redirect(&mut headers, &others, |url| {
-                    path_of(url).filter(|_| url.starts_with("http"))
+                    if url.starts_with("http") { path_of(url) } else { None }
                 });
             }
         }

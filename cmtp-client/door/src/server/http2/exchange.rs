@@ -110,7 +110,9 @@ fn complete_headers(headers: &mut HeaderMap, body: &impl Body) {
     for name in FOR_CONNECTION {
         headers.remove(name);
     }
-    if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
+    if let Some(length) = body.size_hint().exact()
+        && !body.is_end_stream()
+    {
         headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
     }
     if !headers.contains_key(header::DATE)

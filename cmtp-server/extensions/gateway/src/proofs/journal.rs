@@ -178,7 +178,8 @@ impl ProofSource for JournalProofs {
     ) -> Option<String> {
         let JournalIndex(index) = response.journal_index?;
         let id = Uuid::try_parse_ascii(response.http.headers().get("cmtp-message-id")?.as_bytes());
-        let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
+        let id = id.ok()?.into_bytes();
+        let current = self.node.latest().ok()?;
         let log = current.node.pipeline().ledger.journal.log_number();
         let link = Link { id, log, index, other: None, token: response.link_token };
         current.links.name(link, Holder { api: &self.api, user, credential: credential.as_ref() })

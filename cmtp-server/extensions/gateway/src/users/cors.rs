@@ -155,8 +155,10 @@ fn text_of(value: &HeaderValue) -> &str {
 }
 
 fn preflight_method(request: &Request) -> Option<&HeaderValue> {
-    let method = request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
-    method.filter(|_| request.method() == Method::OPTIONS)
+    if request.method() != Method::OPTIONS {
+        return None;
+    }
+    request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 const ANY: &str = WebOrigin::ANY;

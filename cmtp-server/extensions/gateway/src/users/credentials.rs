@@ -281,7 +281,8 @@ impl Authenticator {
 
     /// Returns a future that ends once the credential of `identity` is no longer valid.
     pub fn lapsed(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
-        let (mut keys, mut current) = (self.keys.subscribe(), self.issuers.subscribe());
+        let mut keys = self.keys.subscribe();
+        let mut current = self.issuers.subscribe();
         let mut allows_anonymous = self.allows_anonymous.subscribe();
         let mut leaves_auth = self.leaves_auth.subscribe();
         async move {

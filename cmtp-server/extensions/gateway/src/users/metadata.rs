@@ -29,7 +29,10 @@ impl Resource {
     /// Returns the metadata, if the request is for that. `issuers` are the URLs of the identity providers,
     /// and `audience` is that of the route.
     pub(crate) fn metadata(&self, issuers: &[&str], audience: Option<&str>) -> Option<Response> {
-        let rest = self.uri.path().strip_prefix(WELL_KNOWN).filter(|_| self.is_read)?;
+        if !self.is_read {
+            return None;
+        }
+        let rest = self.uri.path().strip_prefix(WELL_KNOWN)?;
         if !rest.is_empty() && !rest.starts_with('/') {
             return None;
         }

@@ -104,7 +104,10 @@ pub(crate) fn check_password(request: &Request, cors: &Cors) -> Result<bool, Pro
 pub(crate) fn confirmation_page(request: &Request) -> Option<Response> {
     let is_followed = request.method() == Method::GET
         && request.headers().get("sec-fetch-dest").is_some_and(|it| it == "document");
-    let target = request.uri().path_and_query().filter(|_| is_followed)?;
+    if !is_followed {
+        return None;
+    }
+    let target = request.uri().path_and_query()?;
     let target = utf8_percent_encode(target.as_str(), UNSAFE_IN_PAGE).to_string();
     let target = target.replace('&', "&amp;");
     // The dot keeps a path with two slashes from naming another host.

@@ -34,7 +34,7 @@ pub(crate) fn take_credential(headers: &mut HeaderMap) -> Result<OnlyProtocol, P
     // Each part is from a header value, and so is one itself.
     let value = |bytes: &[u8]| HeaderValue::from_bytes(bytes).ok();
     headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
-    let rest = value(&others.join(&b", "[..])).filter(|_| !others.is_empty());
+    let rest = if others.is_empty() { None } else { value(&others.join(&b", "[..])) };
     headers.extend(rest.map(|rest| (header::SEC_WEBSOCKET_PROTOCOL, rest)));
     // A second one is an error, so further ones change nothing.
     for credential in credentials.iter().take(2) {
@@ -44,14 +44,14 @@ pub(crate) fn take_credential(headers: &mut HeaderMap) -> Result<OnlyProtocol, P
             headers.append(header::PROXY_AUTHORIZATION, bearer);
         }
     }
-    Ok(OnlyProtocol(value(first).filter(|_| others.is_empty())))
+    Ok(OnlyProtocol(if others.is_empty() { value(first) } else { None }))
 }
 
 impl OnlyProtocol {
     /// Names the subprotocol in a 101. A browser fails a handshake that selects none of its offers.
     pub(crate) fn add_to(self, response: &mut Response) {
-        if let Some(protocol) =
-            self.0.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
+        if let Some(protocol) = self.0
+            && response.status() == StatusCode::SWITCHING_PROTOCOLS
         {
             response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
         }

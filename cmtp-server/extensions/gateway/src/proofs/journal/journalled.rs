@@ -28,7 +28,8 @@ pub(super) struct JournalRecords {
 }
 
 pub(super) fn open(pipeline: &Pipeline, query: &Query) -> Result<Pieces, Missing> {
-    let (journal, Link { id, index, .. }) = (&pipeline.ledger.journal, query.link);
+    let journal = &pipeline.ledger.journal;
+    let Link { id, index, .. } = query.link;
     if index >= journal.entries() {
         return Err(Missing::Lost);
     }

@@ -160,7 +160,9 @@ impl Pieces {
             RecordError::Erased => Missing::Erased,
             error => damaged(error),
         })?;
-        if let Some(user) = self.user.as_ref().filter(|_| before == 0) {
+        if let Some(user) = &self.user
+            && before == 0
+        {
             self.check_holder(user, self.message.links())?;
         }
         let cores = record.hidden.cores(&record.entry.seal).unwrap_or_default();
