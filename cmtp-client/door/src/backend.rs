@@ -1,9 +1,9 @@
 //! The node and the store of proofs, as the mappings use them.
 
+pub(super) mod credential_watch;
 mod frames;
 pub(super) mod https_stream;
 pub(super) mod input;
-pub(super) mod lapse;
 pub(super) mod link_token;
 pub(super) mod local;
 pub(super) mod received;

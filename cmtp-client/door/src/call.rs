@@ -3,7 +3,7 @@
 use axum::response::Response;
 use cmtp_client_core::in_process::{CutCause, JournalIndex, SentId, TraceParent, UncheckedCaller};
 
-use crate::backend::lapse::Lapse;
+use crate::backend::credential_watch::CredentialWatch;
 use crate::backend::link_token::LinkToken;
 use crate::backend::local::SecretSides;
 use crate::mapping::inline::InlineProof;
@@ -18,7 +18,7 @@ pub struct CallDetails {
     /// The address of the user's HTTP client.
     pub address: Option<ClientAddress>,
     /// Ends the call once the user's credential is no longer valid.
-    pub lapse: Option<Lapse>,
+    pub credential_watch: Option<CredentialWatch>,
     /// Set if the API checks its own credentials.
     pub unchecked: Option<UncheckedCaller>,
     /// Set if the user has asked for the proof as the response.
@@ -51,8 +51,8 @@ pub struct CallResponse {
 impl CallDetails {
     /// Returns a future that ends with the user's credential, and gives the reason and the error.
     /// It never ends for a call without a user.
-    pub(crate) fn lapsed(&self) -> impl Future<Output = (&'static str, Problem)> + use<> {
-        Lapse::wait(self.lapse.clone())
+    pub(crate) fn invalidated(&self) -> impl Future<Output = (&'static str, Problem)> + use<> {
+        CredentialWatch::wait(self.credential_watch.clone())
     }
 }
 

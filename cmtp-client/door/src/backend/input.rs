@@ -47,14 +47,14 @@ impl Input {
         Arc::new(Self { kind, length, parts, failure: OnceLock::new() })
     }
 
-    /// Starts to send the input of `request`, which `signer` has signed. It is aborted once `lapse`
+    /// Starts to send the input of `request`, which `signer` has signed. It is aborted once `invalidation`
     /// ends, and a conversation also once `stopping` is cancelled.
     pub(crate) fn start(
         self: &Arc<Self>,
         request: &mut PreparedRequest,
         signer: Arc<Identity>,
         stopping: CancellationToken,
-        lapse: impl Future<Output = (&'static str, Problem)> + Send + 'static,
+        invalidation: impl Future<Output = (&'static str, Problem)> + Send + 'static,
     ) {
         let (mut sender, receiver) = input_channel();
         request.input = Some(receiver);
@@ -64,7 +64,7 @@ impl Input {
             let result = tokio::select! {
                 result = input.send(&mut sender, chain, &signer) => result,
                 // The body is not polled while the service gives no credit.
-                (_, problem) = lapse => Err(problem),
+                (_, problem) = invalidation => Err(problem),
                 () = stopping.cancelled(), if input.kind != InputKind::Upload => {
                     Err(Problem::unavailable("the server is stopping"))
                 }

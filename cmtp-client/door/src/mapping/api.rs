@@ -96,7 +96,7 @@ impl ApiProxy {
             biased;
             body = CallBody::read(&head, body, &mut route, newer_route, limits) => body?,
             // The body is not polled while it waits for memory.
-            (_, problem) = async { details.lapsed().await } => return Err(problem),
+            (_, problem) = async { details.invalidated().await } => return Err(problem),
         };
         if body.input.is_some() {
             // The route may be newer.
@@ -232,7 +232,7 @@ impl ApiProxy {
         let must_sign = inline.is_some() || input.is_some();
         let (mut request, signer) = self.backend.prepare(request, body.len(), must_sign).await?;
         if let Some(input) = input {
-            input.start(&mut request, signer, self.context.stopping.clone(), details.lapsed());
+            input.start(&mut request, signer, self.context.stopping.clone(), details.invalidated());
         }
         let has_task = is_write || input.is_some();
         let cut_cause = CutCause::default();
@@ -254,9 +254,9 @@ impl ApiProxy {
         }
         let proxy = Arc::clone(self);
         // [DOR-12] A whole write gets its response, because its client could not learn the outcome otherwise.
-        let lapse = (!is_write).then(|| details.lapsed());
-        let lapse = async {
-            let (reason, problem) = lapse?.await;
+        let invalidation = (!is_write).then(|| details.invalidated());
+        let invalidation = async {
+            let (reason, problem) = invalidation?.await;
             cut_cause.set(reason);
             Some(problem)
         };
@@ -279,7 +279,7 @@ impl ApiProxy {
                 Problem::new(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
                     .with_unknown_outcome(is_write)
             })?,
-            Some(problem) = lapse => return Err(problem),
+            Some(problem) = invalidation => return Err(problem),
         };
         // A stream learns from its body that the client has left.
         drop(client.map(DropGuard::disarm));

@@ -17,7 +17,7 @@ use cmtp_view::{BodyFormat, BodyPart, BodyText, Call, Cut, Input, Side, TextGap}
 
 use crate::cursor::CallName;
 use crate::links::Links;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::{stream, worker};
 
 /// A reader of the pieces of one side's body.
@@ -34,13 +34,13 @@ struct Pieces {
 
 /// Responds with the body of `side`. It has no content coding, unless it is too large or damaged.
 pub(super) async fn download(
-    look: &Look,
+    lookup: &CallLookup,
     proof: CallProof,
     name: CallName,
     side: Side,
     part: Option<usize>,
 ) -> Result<Response, Problem> {
-    let account = Arc::clone(look.entry.account());
+    let account = Arc::clone(lookup.entry.account());
     let proof = open_in_turn(&account, async move { proof.shown().read(false).await }).await?;
     let mut pieces = Pieces {
         side,
@@ -65,7 +65,7 @@ pub(super) async fn download(
     let content_encoding = head.content_encoding();
     let is_marked = pieces.is_partial() && (start.len() <= BodyText::MAX || pieces.is_range());
     let start = pieces.account.share.charge(start.freeze());
-    let (file, extension) = worker::run_locally(&look.entry, move || {
+    let (file, extension) = worker::run_locally(&lookup.entry, move || {
         let format = BodyFormat {
             content_type: content_type.as_deref(),
             content_encoding: content_encoding.as_deref(),
@@ -73,7 +73,7 @@ pub(super) async fn download(
         file_of(start, format, part)
     })
     .await??;
-    let body = stream::body(look, async move |_look, sink| {
+    let body = stream::body(lookup, async move |_lookup, sink| {
         sink.send(file).await?;
         while part.is_none()
             && let Some(piece) = pieces.next().await?

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::proof::Proofs;
 use crate::row::{csv_header, csv_notes};
 use crate::search::Search;
@@ -23,7 +23,7 @@ use crate::worker;
 
 /// A file that is being sent.
 struct Bundle {
-    look: Look,
+    lookup: CallLookup,
     sink: Sink,
     zip: Arc<Mutex<ZipWriter<StreamWriter<Output>>>>,
     output: Output,
@@ -37,22 +37,22 @@ struct Bundle {
 #[derive(Clone, Default)]
 struct Output(Arc<Mutex<Vec<u8>>>);
 
-pub(super) async fn download(look: &Look) -> Result<Response, Problem> {
+pub(super) async fn download(lookup: &CallLookup) -> Result<Response, Problem> {
     // The list and the file's directory stay in memory, which for the largest file takes about 60 MB.
-    let only = look.entry.account().take_exclusive().ok_or_else(|| {
+    let only = lookup.entry.account().take_exclusive().ok_or_else(|| {
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "you are already downloading a ZIP file")
             .after(1)
     })?;
-    let (search, _) = Search::start(look, None).await?;
+    let (search, _) = Search::start(lookup, None).await?;
     let again = search.again();
-    check_size(look, search).await?;
-    look.entry.check()?;
-    let body = stream::body(look, async move |look, sink| {
+    check_size(lookup, search).await?;
+    lookup.entry.check()?;
+    let body = stream::body(lookup, async move |lookup, sink| {
         let _only = only;
         let output = Output::default();
         let zip = Arc::new(Mutex::new(ZipWriter::new_stream(output.clone())));
         Bundle {
-            look,
+            lookup,
             sink,
             zip,
             output,
@@ -67,17 +67,17 @@ pub(super) async fn download(look: &Look) -> Result<Response, Problem> {
         (header::CONTENT_TYPE, "application/zip".to_owned()),
         (
             header::CONTENT_DISPOSITION,
-            format!("attachment; filename=\"{}-proofs.zip\"", look.selection.tab),
+            format!("attachment; filename=\"{}-proofs.zip\"", lookup.selection.tab),
         ),
     ];
     Ok((headers, body).into_response())
 }
 
-async fn check_size(look: &Look, mut search: Search) -> Result<(), Problem> {
+async fn check_size(lookup: &CallLookup, mut search: Search) -> Result<(), Problem> {
     let mut count = 0;
     while !search.is_done() {
         let found;
-        (search, found) = search.next(look, 4096).await?;
+        (search, found) = search.next(lookup, 4096).await?;
         count += found.calls.len();
         if count > CALLS_MAX {
             let detail = format!(
@@ -91,21 +91,21 @@ async fn check_size(look: &Look, mut search: Search) -> Result<(), Problem> {
 
 impl Bundle {
     async fn send(mut self, mut search: Search) -> Result<(), Problem> {
-        let erasures = |look: &Look| look.summaries.journal.erasures();
+        let erasures = |lookup: &CallLookup| lookup.summaries.journal.erasures();
         while !search.is_done() {
             let found;
-            (search, found) = search.next(&self.look, CHUNK_CALLS).await?;
+            (search, found) = search.next(&self.lookup, CHUNK_CALLS).await?;
             self.skipped.add(found.skipped);
-            let before = erasures(&self.look);
+            let before = erasures(&self.lookup);
             let found_at = Instant::now();
             for call in &found.calls {
                 let is_old = call.node.is_some() && found_at.elapsed() > ROWS_LIFETIME;
-                self.add(call, is_old || before != erasures(&self.look)).await?;
-                self.look.charge_downloads()?;
+                self.add(call, is_old || before != erasures(&self.lookup)).await?;
+                self.lookup.charge_downloads()?;
             }
         }
-        let list =
-            std::mem::take(&mut self.list) + &csv_notes(self.skipped, &search.missing, &self.look);
+        let list = std::mem::take(&mut self.list)
+            + &csv_notes(self.skipped, &search.missing, &self.lookup);
         self.write(|zip| Ok(zip.start_file("calls.csv", options(clock::now(), false))?)).await?;
         for chunk in list.as_bytes().chunks(CHUNK_BYTES).map(<[u8]>::to_vec) {
             self.write(move |zip| zip.write_all(&chunk)).await?;
@@ -121,11 +121,11 @@ impl Bundle {
             self.list += &call.csv(Some("no proof: the call has not ended".to_owned()));
             return Ok(());
         }
-        let mut proof = match self.proofs.of(&self.look, call).read(!row.has_ended()).await {
+        let mut proof = match self.proofs.of(&self.lookup, call).read(!row.has_ended()).await {
             Ok(_) if !row.has_ended() => return Box::pin(self.add(call, false)).await,
             Ok(proof) => proof,
             Err(problem) if problem.status() == StatusCode::GONE => {
-                self.skipped.erased += u64::from(self.look.selection.own.is_none());
+                self.skipped.erased += u64::from(self.lookup.selection.own.is_none());
                 return Ok(());
             }
             // [LOK-8] A download that fails MUST NOT end like a complete one.
@@ -156,7 +156,7 @@ impl Bundle {
         write: impl FnOnce(&mut ZipWriter<StreamWriter<Output>>) -> io::Result<()> + Send + 'static,
     ) -> Result<(), Problem> {
         let zip = Arc::clone(&self.zip);
-        worker::run_locally(&self.look.entry, move || write(&mut zip.lock()))
+        worker::run_locally(&self.lookup.entry, move || write(&mut zip.lock()))
             .await?
             .map_err(failed)?;
         let written = std::mem::take(&mut *self.output.0.lock());

@@ -14,17 +14,17 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use crate::links::Links;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::{json_response, worker};
 
 /// Responds with the call as HTML, and with the places that have `words`.
 pub(super) async fn describe(
-    look: &Look,
+    lookup: &CallLookup,
     proof: CallProof,
     is_open: bool,
     words: &[String],
 ) -> Result<Response, Problem> {
-    let account = look.entry.account();
+    let account = lookup.entry.account();
     let shown = proof.clone().shown();
     let proof = open_in_turn(account, async move { proof.read(is_open).await }).await?;
     let (Proof { node, file_name, start, .. }, is_whole) = gather(proof, READ_MAX, account).await?;
@@ -75,7 +75,7 @@ pub(super) async fn describe(
         }
         Ok(call)
     };
-    Ok(json_response(&worker::run_locally(&look.entry, render).await??))
+    Ok(json_response(&worker::run_locally(&lookup.entry, render).await??))
 }
 
 fn links_of(start: &Bytes) -> Result<Vec<Link>, Problem> {

@@ -3,7 +3,7 @@
 //! A request passes these modules:
 //!
 //! 1. `login` authenticates the viewer, and `query` reads what they ask for.
-//! 2. `look` has the pipeline evaluate the policies and journal the request.
+//! 2. `lookup` has the pipeline evaluate the policies and journal the request.
 //! 3. `search` finds the calls, on a thread of `worker`. It merges one `scan` for each node of the `fleet`.
 //!    The results never enter the journal.
 //! 4. `list`, `live`, `usage`, `bundle` or `proof` sends them. For one call, so may `detail` or `body`.
@@ -26,7 +26,7 @@ mod links;
 mod list;
 mod live;
 mod login;
-mod look;
+mod lookup;
 mod missing;
 mod notes;
 mod owner;
@@ -120,18 +120,18 @@ impl Console {
     ) -> Result<Response, Problem> {
         let viewer = self.authenticate(&head.headers, visit).await?;
         let query = Query::parse(&head.uri)?;
-        let look = self.look(&viewer, &query, visit).await?;
+        let lookup = self.lookup(&viewer, &query, visit).await?;
         let response = match &query.view {
-            View::Page { limit, cursor } => list::page(&look, *limit, cursor.clone()).await?,
+            View::Page { limit, cursor } => list::page(&lookup, *limit, cursor.clone()).await?,
             View::Live { cursor } => {
-                live::follow(&look, cursor.clone(), visit.stop.clone()).await?
+                live::follow(&lookup, cursor.clone(), visit.stop.clone()).await?
             }
-            View::Csv => list::csv(&look).await?,
-            View::Usage => usage::by_hour(&look).await?,
-            View::Bundle => bundle::download(&look).await?,
-            View::Proof { name, form } => proof::download(&look, *name, form, head).await?,
+            View::Csv => list::csv(&lookup).await?,
+            View::Usage => usage::by_hour(&lookup).await?,
+            View::Bundle => bundle::download(&lookup).await?,
+            View::Proof { name, form } => proof::download(&lookup, *name, form, head).await?,
         };
-        Ok(look.entry.meter(response))
+        Ok(lookup.entry.meter(response))
     }
 }
 

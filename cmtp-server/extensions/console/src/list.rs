@@ -10,7 +10,7 @@ use cmtp_view::value;
 use serde_json::{Value, json};
 
 use crate::cursor::Cursor;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::row::{csv_header, csv_notes};
 use crate::search::Search;
 use crate::selection::{Skipped, Unsearched};
@@ -18,11 +18,11 @@ use crate::{json_response, stream, worker};
 
 /// Returns the newest calls before `cursor`: `limit` of them, or those that a second of searching finds.
 pub(super) async fn page(
-    look: &Look,
+    lookup: &CallLookup,
     limit: usize,
     cursor: Option<Cursor>,
 ) -> Result<Response, Problem> {
-    let (mut search, live) = Search::start(look, cursor).await?;
+    let (mut search, live) = Search::start(lookup, cursor).await?;
     let deadline = Instant::now() + PAGE_TIME;
     let start = search.progress();
     let mut calls = Vec::new();
@@ -35,67 +35,68 @@ pub(super) async fn page(
             break;
         }
         let found;
-        (search, found) = search.next(look, room).await?;
+        (search, found) = search.next(lookup, room).await?;
         skipped.add(found.skipped);
         for call in found.calls {
             if call.unsearched.is_some() {
-                unsearched.push(call.json(look));
+                unsearched.push(call.json(lookup));
             } else {
-                calls.push(call.json(look));
+                calls.push(call.json(lookup));
             }
         }
     }
     let mut page = json!({ "calls": calls, "unsearched": unsearched, "live": live.to_string() });
-    add_gaps(&mut page, look, &search, skipped);
-    if look.selection.unsearched == Unsearched::Counted {
+    add_gaps(&mut page, lookup, &search, skipped);
+    if lookup.selection.unsearched == Unsearched::Counted {
         page["unsearched_count"] = json!(skipped.unsearched);
     }
-    if Instant::now() >= deadline && look.selection.scans_for_text() {
+    if Instant::now() >= deadline && lookup.selection.scans_for_text() {
         page["scan_reason"] = json!(BloomQuery::SCAN_REASON);
     }
-    let (cursor, time) = worker::run_locally(&look.entry, move || search.cursor()).await??.unzip();
+    let (cursor, time) =
+        worker::run_locally(&lookup.entry, move || search.cursor()).await??.unzip();
     page["cursor"] = json!(cursor.map(|it| it.to_string()));
     page["searched_until"] = json!(time.flatten().map(value::time));
-    look.entry.check()?;
+    lookup.entry.check()?;
     Ok(json_response(&page))
 }
 
 /// [LOK-8] Adds to a `result` what it has not searched.
-pub(super) fn add_gaps(result: &mut Value, look: &Look, search: &Search, skipped: Skipped) {
+pub(super) fn add_gaps(result: &mut Value, lookup: &CallLookup, search: &Search, skipped: Skipped) {
     result["complete"] = json!(search.is_done() && search.missing.is_empty());
     result["damaged"] = json!(skipped.damaged);
-    if look.selection.own.is_none() {
+    if lookup.selection.own.is_none() {
         result["erased"] = json!(skipped.erased);
     }
-    if let Some(time) = look.expired_before {
+    if let Some(time) = lookup.expired_before {
         result["expired_before"] = json!(value::time(time));
     }
-    if !look.notes.is_empty() {
-        result["notes"] = json!(*look.notes);
+    if !lookup.notes.is_empty() {
+        result["notes"] = json!(*lookup.notes);
     }
-    if look.fleet.is_some() {
+    if lookup.fleet.is_some() {
         result["missing_nodes"] = json!(search.missing);
     }
 }
 
-pub(super) async fn csv(look: &Look) -> Result<Response, Problem> {
-    let (mut search, _) = Search::start(look, None).await?;
-    let body = stream::body(look, async move |look, sink| {
+pub(super) async fn csv(lookup: &CallLookup) -> Result<Response, Problem> {
+    let (mut search, _) = Search::start(lookup, None).await?;
+    let body = stream::body(lookup, async move |lookup, sink| {
         sink.send(csv_header()).await?;
         let mut skipped = Skipped::default();
         while !search.is_done() {
             let found;
-            (search, found) = search.next(&look, CHUNK_CALLS).await?;
+            (search, found) = search.next(&lookup, CHUNK_CALLS).await?;
             skipped.add(found.skipped);
             sink.send(String::from_iter(found.calls.iter().map(|call| call.csv(None)))).await?;
         }
-        sink.send(csv_notes(skipped, &search.missing, &look)).await
+        sink.send(csv_notes(skipped, &search.missing, &lookup)).await
     });
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
         (
             header::CONTENT_DISPOSITION,
-            format!("attachment; filename=\"{}-calls.csv\"", look.selection.tab),
+            format!("attachment; filename=\"{}-calls.csv\"", lookup.selection.tab),
         ),
     ];
     Ok((headers, body).into_response())

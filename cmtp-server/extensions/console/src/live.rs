@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cursor::Cursor;
 use crate::fleet::Fleet;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::selection::{Found, Listed, Unsearched};
 use crate::stream::{self, Sink};
 use crate::tails::{POLL_INTERVAL, Tails};
@@ -26,14 +26,14 @@ struct Allowance {
 
 /// Sends the calls after `cursor`, or from now on, until `stop` or for five minutes.
 pub(super) async fn follow(
-    look: &Look,
+    lookup: &CallLookup,
     cursor: Option<Cursor>,
     stop: CancellationToken,
 ) -> Result<Response, Problem> {
-    let own = look.clone();
-    let tails = worker::run(look, move || Tails::open(&own, cursor)).await??;
-    let body = stream::body(look, async move |look, sink| {
-        stop.run_until_cancelled(send(tails, &look, &sink)).await.unwrap_or(Ok(()))
+    let own = lookup.clone();
+    let tails = worker::run(lookup, move || Tails::open(&own, cursor)).await??;
+    let body = stream::body(lookup, async move |lookup, sink| {
+        stop.run_until_cancelled(send(tails, &lookup, &sink)).await.unwrap_or(Ok(()))
     });
     // The second header keeps nginx from buffering.
     let headers =
@@ -41,19 +41,19 @@ pub(super) async fn follow(
     Ok((headers, body).into_response())
 }
 
-async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem> {
+async fn send(mut tails: Tails, lookup: &CallLookup, sink: &Sink) -> Result<(), Problem> {
     let deadline = Instant::now() + DURATION;
     let mut allowance = Allowance { renewed: Instant::now(), left: CALLS_PER_SECOND, omitted: 0 };
     let mut marked = None::<Instant>;
     let mut unsearched = 0;
     loop {
         let step = move || Ok::<_, Problem>((tails.step()?, tails.cursor()?, tails));
-        let (found, cursor, stepped) = worker::run(look, step).await??;
+        let (found, cursor, stepped) = worker::run(lookup, step).await??;
         tails = stepped;
-        let mut lines = allowance.lines(look, &found);
+        let mut lines = allowance.lines(lookup, &found);
         // The next request follows the new roster.
         let is_over =
-            Instant::now() >= deadline || look.fleet.as_ref().is_some_and(Fleet::has_changed);
+            Instant::now() >= deadline || lookup.fleet.as_ref().is_some_and(Fleet::has_changed);
         unsearched += found.skipped.unsearched;
         let is_due = !found.calls.is_empty()
             || unsearched > 0
@@ -63,10 +63,10 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
         if can_resume && (is_due || is_over) {
             let omitted = std::mem::take(&mut allowance.omitted);
             let mut mark = json!({ "cursor": cursor.to_string(), "omitted": omitted });
-            if look.selection.unsearched == Unsearched::Counted {
+            if lookup.selection.unsearched == Unsearched::Counted {
                 mark["unsearched_count"] = json!(std::mem::take(&mut unsearched));
             }
-            if look.fleet.is_some() {
+            if lookup.fleet.is_some() {
                 mark["missing_nodes"] = json!(tails.missing);
             }
             lines += &format!("{mark}\n");
@@ -77,8 +77,8 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
             return Ok(());
         }
         if let Some(next) = tails.own_end() {
-            let patience = if look.fleet.is_some() { POLL_INTERVAL } else { HEARTBEAT };
-            let mut journal = look.summaries.journal.clone();
+            let patience = if lookup.fleet.is_some() { POLL_INTERVAL } else { HEARTBEAT };
+            let mut journal = lookup.summaries.journal.clone();
             if timeout(patience, journal.beyond(next)).await == Ok(None) {
                 return Ok(());
             }
@@ -89,7 +89,7 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
 }
 
 impl Allowance {
-    fn lines(&mut self, look: &Look, found: &Found) -> String {
+    fn lines(&mut self, lookup: &CallLookup, found: &Found) -> String {
         if self.renewed.elapsed() >= Duration::from_secs(1) {
             self.renewed = Instant::now();
             self.left = CALLS_PER_SECOND;
@@ -99,7 +99,7 @@ impl Allowance {
         self.omitted += omitted.len() as u64;
         let line = |call: &Listed| {
             let kind = if call.unsearched.is_some() { "unsearched" } else { "call" };
-            format!("{}\n", json!({ kind: call.json(look) }))
+            format!("{}\n", json!({ kind: call.json(lookup) }))
         };
         sent.iter().map(line).collect()
     }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use cmtp_client_door::Problem;
 use cmtp_codec::http::{ApiName, ConsoleRequest, DoorUser};
 use cmtp_server_core::config::{ApiKey, Config, ConsoleSettings};
-use cmtp_server_gateway::site::{Standing, Visit};
+use cmtp_server_gateway::site::{AuthState, Visit};
 use cmtp_server_gateway::users::credentials::{only_bearer, unauthorized};
 use cmtp_server_gateway::users::limits::Party;
 use cmtp_spec::binding;
@@ -24,7 +24,7 @@ pub(super) struct Viewer {
     pub(super) user: Arc<DoorUser>,
     pub(super) reach: Reach,
     /// Ends with the credential, and gives the reason.
-    pub(super) lapsed: Shared<BoxFuture<'static, &'static str>>,
+    pub(super) invalidated: Shared<BoxFuture<'static, &'static str>>,
 }
 
 /// [LOK-5] The calls that a credential can show at most. The policies decide within that.
@@ -100,7 +100,7 @@ impl Console {
         let viewer = if self.owner.as_ref().is_some_and(|owner| owner.admits(token)) {
             visit.line.set_user(ConsoleSettings::OWNER, None);
             let user = Arc::new(DoorUser::with_id(ConsoleSettings::OWNER.to_owned()));
-            Viewer { user, reach: Reach::Owner, lapsed: pending().boxed().shared() }
+            Viewer { user, reach: Reach::Owner, invalidated: pending().boxed().shared() }
         } else if token.starts_with(ApiKey::PREFIX) {
             self.with_key(token, visit)?
         } else {
@@ -109,7 +109,7 @@ impl Console {
         if !viewer.is_accepted_by(&self.node.latest()?.live.config) {
             return Err(unauthorized(UNKNOWN_TOKEN));
         }
-        visit.standing = Standing::User;
+        visit.auth_state = AuthState::User;
         Ok(viewer)
     }
 
@@ -126,7 +126,11 @@ impl Console {
             None => Reach::StaffKey,
         };
         let user = Arc::clone(&identity.user);
-        Ok(Viewer { user, reach, lapsed: authenticator.lapsed(identity).boxed().shared() })
+        Ok(Viewer {
+            user,
+            reach,
+            invalidated: authenticator.invalidated(identity).boxed().shared(),
+        })
     }
 
     async fn with_token(&self, token: &str, visit: &mut Visit<'_>) -> Result<Viewer, Problem> {
@@ -138,7 +142,11 @@ impl Console {
         let reach = if identity.is_for_console() { Reach::StaffToken } else { Reach::Own };
         visit.line.set_user(&identity.user.id, None);
         let user = Arc::clone(&identity.user);
-        Ok(Viewer { user, reach, lapsed: authenticator.lapsed(identity).boxed().shared() })
+        Ok(Viewer {
+            user,
+            reach,
+            invalidated: authenticator.invalidated(identity).boxed().shared(),
+        })
     }
 
     /// Exchanges the code from `cmtpd console`, sent as a bearer token, for the owner's token.

@@ -16,7 +16,7 @@ use data_encoding::HEXLOWER;
 use tokio::time::sleep;
 
 use crate::cursor::CallName;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::query::ProofForm;
 use crate::scan::Scan;
 use crate::search::Search;
@@ -32,25 +32,25 @@ pub(super) struct Proofs {
 }
 
 pub(super) async fn download(
-    look: &Look,
+    lookup: &CallLookup,
     name: CallName,
     form: &ProofForm,
     head: &request::Parts,
 ) -> Result<Response, Problem> {
-    let call = find(look, name).await?;
+    let call = find(lookup, name).await?;
     let is_open = !call.row.has_ended();
-    let proof = Proofs::default().of(look, &call);
+    let proof = Proofs::default().of(lookup, &call);
     let response = match form {
-        ProofForm::Page(words) => detail::describe(look, proof, is_open, words).await,
+        ProofForm::Page(words) => detail::describe(lookup, proof, is_open, words).await,
         ProofForm::Link(options) if !is_open || options.starts_with("partial") => {
-            as_link(look, proof, options, head).await
+            as_link(lookup, proof, options, head).await
         }
         ProofForm::Body { side, part } if !is_open => {
-            body::download(look, proof, name, *side, *part).await
+            body::download(lookup, proof, name, *side, *part).await
         }
         _ => return Err(Problem::new(incomplete().status(), STILL_OPEN)),
     };
-    let mut response = look.charge_downloads().and(response)?;
+    let mut response = lookup.charge_downloads().and(response)?;
     let trace = call.row.start.and_then(|it| it.trace);
     if let Some(Ok(trace)) = trace.map(|it| HeaderValue::try_from(HEXLOWER.encode(&it))) {
         response.headers_mut().insert("cmtp-trace", trace);
@@ -60,7 +60,7 @@ pub(super) async fn download(
 
 /// Responds as the link to `proof` does to the query `options`.
 async fn as_link(
-    look: &Look,
+    lookup: &CallLookup,
     proof: CallProof,
     options: &str,
     head: &request::Parts,
@@ -71,38 +71,40 @@ async fn as_link(
     }
     let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
     let source: Arc<dyn ProofSource> = Arc::new(proof);
-    let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
+    let owner = Owner { user: lookup.viewer.id.clone(), credential: None, address: None };
     let head = request.into_parts().0;
-    proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await
+    proofs::serve(&source, String::new(), &head, &owner, lookup.entry.account()).await
 }
 
 impl Proofs {
-    /// Returns the proof of a call that `look` has selected.
-    pub(super) fn of(&mut self, look: &Look, call: &Listed) -> CallProof {
+    /// Returns the proof of a call that `lookup` has selected.
+    pub(super) fn of(&mut self, lookup: &CallLookup, call: &Listed) -> CallProof {
         // [LOK-11] A reader keeps keys that an erasure may destroy.
         self.readers.retain(|_, (created, _)| created.elapsed() < READER_LIFETIME);
-        let other = look.fleet.as_ref().zip(call.node).filter(|(fleet, node)| fleet.own != *node);
+        let other = lookup.fleet.as_ref().zip(call.node).filter(|(fleet, node)| fleet.own != *node);
         let other = other.and_then(|(fleet, number)| {
             let node = fleet.node(number)?;
             let new = || (Instant::now(), ArchiveReader::new(fleet.archive(node)));
             Some((number, Arc::clone(&self.readers.entry(number).or_insert_with(new).1)))
         });
-        let proofs = JournalProofs::new(Arc::clone(&look.node), look.api.clone());
+        let proofs = JournalProofs::new(Arc::clone(&lookup.node), lookup.api.clone());
         proofs.of_call(call.row.id, call.row.begin, other)
     }
 }
 
-async fn find(look: &Look, name: CallName) -> Result<Listed, Problem> {
+async fn find(lookup: &CallLookup, name: CallName) -> Result<Listed, Problem> {
     let range = name.begin..name.begin.saturating_add(1);
-    let scan = source_of(look, name).await?.map(|it| Scan::new(it, range, u64::MAX));
-    let mut search = Search::new(look, Vec::from_iter(scan));
+    let scan = source_of(lookup, name).await?.map(|it| Scan::new(it, range, u64::MAX));
+    let mut search = Search::new(lookup, Vec::from_iter(scan));
     // [LOK-4] The look must name the call's user, so that an erasure of that user finds it.
     let is_named = |row: &CallRow| {
-        look.selection.own.is_some() || look.selection.filter.user.is_some() || row.user().is_none()
+        lookup.selection.own.is_some()
+            || lookup.selection.filter.user.is_some()
+            || row.user().is_none()
     };
     while !search.is_done() {
         let mut found;
-        (search, found) = search.next(look, 1).await?;
+        (search, found) = search.next(lookup, 1).await?;
         if found.skipped.erased > 0 {
             return Err(Problem::new(StatusCode::GONE, "the call was erased, or has expired"));
         }
@@ -115,7 +117,7 @@ async fn find(look: &Look, name: CallName) -> Result<Listed, Problem> {
     if let [node] = &search.missing[..] {
         return Err(Problem::unavailable(format!("can't read the archive of the node {node}")));
     }
-    let detail = match look.selection.own {
+    let detail = match lookup.selection.own {
         Some(_) => "you have no such call",
         None => "there is no such call; pass its name and its user as the list has them",
     };
@@ -123,16 +125,16 @@ async fn find(look: &Look, name: CallName) -> Result<Listed, Problem> {
 }
 
 /// Returns the journal that `name` refers to. Another node may list a call before it has archived that.
-async fn source_of(look: &Look, name: CallName) -> Result<Option<Source>, Problem> {
-    let own = look.own_source();
+async fn source_of(lookup: &CallLookup, name: CallName) -> Result<Option<Source>, Problem> {
+    let own = lookup.own_source();
     let Some(number) = name.node.filter(|_| name.node != own.node) else { return Ok(Some(own)) };
-    let other = look.fleet.as_ref().and_then(|fleet| Some((fleet, fleet.node(number)?)));
+    let other = lookup.fleet.as_ref().and_then(|fleet| Some((fleet, fleet.node(number)?)));
     let Some((fleet, node)) = other else { return Ok(None) };
     let source = fleet.source(node);
     let deadline = Instant::now() + UPLOAD_WAIT;
     loop {
         let growing = source.clone();
-        worker::run(look, move || growing.grow()).await??;
+        worker::run(lookup, move || growing.grow()).await??;
         if name.begin < source.entries() || node.state != NodeState::Active {
             return Ok(Some(source));
         }

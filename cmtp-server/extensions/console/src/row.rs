@@ -5,24 +5,24 @@ use cmtp_client_audit::summary::Sender;
 use cmtp_view::value;
 use serde_json::{Map, Value, json};
 
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::missing::MissingNode;
 use crate::selection::{Listed, Skipped};
 
 impl Listed {
     /// Returns an object with the members [`COLUMNS`], and `reason` if the call was not fully searched.
     /// `member` is the name of a caller who is in the team.
-    pub(super) fn json(&self, look: &Look) -> Value {
+    pub(super) fn json(&self, lookup: &CallLookup) -> Value {
         let mut members = Map::from_iter(COLUMNS.map(str::to_owned).into_iter().zip(values(self)));
         members.extend(self.unsearched.clone().map(|it| ("reason".to_owned(), it.into())));
-        members.extend(self.member(look).map(|it| ("member".to_owned(), it.into())));
+        members.extend(self.member(lookup).map(|it| ("member".to_owned(), it.into())));
         members.into()
     }
 
-    fn member(&self, look: &Look) -> Option<String> {
+    fn member(&self, lookup: &CallLookup) -> Option<String> {
         let Sender::Key(did) = &self.row.start.as_ref()?.sender else { return None };
         let key = did.parse().ok()?;
-        let current = look.node.latest().ok()?;
+        let current = lookup.node.latest().ok()?;
         current.node.pipeline().iam.sessions.with_team(|team| team.name(&key).map(str::to_owned))
     }
 
@@ -43,13 +43,15 @@ pub(super) fn csv_header() -> String {
 pub(super) fn csv_notes(
     Skipped { erased, damaged, unsearched }: Skipped,
     missing: &[MissingNode],
-    look: &Look,
+    lookup: &CallLookup,
 ) -> String {
     let notes = [
         // Their number would be that of all customers' calls.
         (erased > 0).then(|| "erased and expired calls are never listed".to_owned()),
         (damaged > 0).then(|| format!("damaged calls that may match: {damaged}")),
-        look.expired_before.map(|it| format!("calls before {} may have expired", value::time(it))),
+        lookup
+            .expired_before
+            .map(|it| format!("calls before {} may have expired", value::time(it))),
     ];
     let unsearched = (unsearched > 0)
         .then(|| format!("calls that were not fully searched, and may match: {unsearched}"));
@@ -60,7 +62,7 @@ pub(super) fn csv_notes(
     notes
         .into_iter()
         .flatten()
-        .chain(look.notes.iter().cloned())
+        .chain(lookup.notes.iter().cloned())
         .chain(nodes)
         .chain(unsearched)
         .map(record)

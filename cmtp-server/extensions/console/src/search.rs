@@ -8,7 +8,7 @@ use cmtp_server_store::journal::Follower;
 
 use crate::cursor::{Cursor, Place};
 use crate::fleet::Fleet;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::missing::{Absence, MissingNode};
 use crate::records::ReadCache;
 use crate::scan::{Advance, Scan};
@@ -35,24 +35,24 @@ impl Search {
     /// Starts a search of the selection's period, or of its part before `cursor`. Also returns the cursor for the
     /// calls that are too new for it.
     pub(super) async fn start(
-        look: &Look,
+        lookup: &CallLookup,
         cursor: Option<Cursor>,
     ) -> Result<(Self, Cursor), Problem> {
-        let search = Self::new(look, Vec::new());
-        let own = look.own_source();
-        let started = worker::run(look, move || search.open(own, cursor)).await??;
-        look.check_is_whole(&started.0.missing)?;
+        let search = Self::new(lookup, Vec::new());
+        let own = lookup.own_source();
+        let started = worker::run(lookup, move || search.open(own, cursor)).await??;
+        lookup.check_is_whole(&started.0.missing)?;
         Ok(started)
     }
 
     /// Starts a search that merges `scans`.
-    pub(super) fn new(look: &Look, scans: Vec<Scan>) -> Self {
-        let journal = look.summaries.journal.clone();
+    pub(super) fn new(lookup: &CallLookup, scans: Vec<Scan>) -> Self {
+        let journal = lookup.summaries.journal.clone();
         let mut search = Self {
             erasures: journal.erasures(),
             journal,
-            selection: Arc::clone(&look.selection),
-            fleet: look.fleet.clone(),
+            selection: Arc::clone(&lookup.selection),
+            fleet: lookup.fleet.clone(),
             scans: Vec::new(),
             end: Place::after(u64::MAX),
             missing: Vec::new(),
@@ -129,12 +129,12 @@ impl Search {
     /// Takes the next [step](Self::step) in the viewer's turn.
     pub(super) async fn next(
         mut self,
-        look: &Look,
+        lookup: &CallLookup,
         limit: usize,
     ) -> Result<(Self, Found), Problem> {
         let (search, found) =
-            worker::run(look, move || self.step(limit).map(|it| (self, it))).await??;
-        look.check_is_whole(&search.missing)?;
+            worker::run(lookup, move || self.step(limit).map(|it| (self, it))).await??;
+        lookup.check_is_whole(&search.missing)?;
         Ok((search, found))
     }
 

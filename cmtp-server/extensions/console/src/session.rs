@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering;
 
 use axum::http::request;
 use axum::response::Response;
-use cmtp_client_door::{Lapse, Problem};
+use cmtp_client_door::{CredentialWatch, Problem};
 use cmtp_codec::Digest;
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_server_gateway::in_process::Current;
 use cmtp_server_gateway::site::Visit;
-use cmtp_server_gateway::users::credentials::lapsed_credential;
+use cmtp_server_gateway::users::credentials::invalid_credential;
 use cmtp_view::value;
 use serde_json::{Value, json};
 
 use crate::login::Viewer;
-use crate::look::{check_permit, target_of};
+use crate::lookup::{check_permit, target_of};
 use crate::tab::Tab;
 use crate::{Console, json_response};
 
@@ -27,8 +27,8 @@ impl Console {
         visit: &mut Visit<'_>,
     ) -> Result<Response, Problem> {
         let viewer = self.authenticate(&head.headers, visit).await?;
-        let lapse = Lapse::new(viewer.lapsed.clone(), lapsed_credential);
-        let entry = self.site.enter(viewer.party(), &viewer.user, 0, lapse, visit).await?;
+        let watch = CredentialWatch::new(viewer.invalidated.clone(), invalid_credential);
+        let entry = self.site.enter(viewer.party(), &viewer.user, 0, watch, visit).await?;
         let current = self.node.latest()?;
         let config = &current.live.config;
         let apis = Vec::from_iter(Tab::all(&current).iter().filter_map(|tab| {

@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::look::Look;
+use crate::lookup::CallLookup;
 
 /// The writing end of a response.
 pub(super) struct Sink {
@@ -32,13 +32,13 @@ impl Sink {
 }
 
 /// [LOK-8] Returns the body that `write` sends. A client can't take a part of it for the whole.
-pub(super) fn body<F>(look: &Look, write: impl FnOnce(Look, Sink) -> F) -> Body
+pub(super) fn body<F>(lookup: &CallLookup, write: impl FnOnce(CallLookup, Sink) -> F) -> Body
 where
     F: Future<Output = Result<(), Problem>> + Send + 'static,
 {
     let (chunks, mut receiver) = mpsc::channel(1);
-    let sink = Sink { chunks, account: Arc::clone(look.entry.account()) };
-    let task = AbortOnDropHandle::new(tokio::spawn(write(look.clone(), sink)));
+    let sink = Sink { chunks, account: Arc::clone(lookup.entry.account()) };
+    let task = AbortOnDropHandle::new(tokio::spawn(write(lookup.clone(), sink)));
     let failure = stream::once(task).filter_map(async |ended| {
         let ended = ended.unwrap_or_else(|panic| Err(Problem::unavailable(panic.to_string())));
         ended

@@ -12,7 +12,7 @@ use cmtp_server_store::journal::Follower;
 
 use crate::cursor::Cursor;
 use crate::fleet::Fleet;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::missing::{Absence, MissingNode};
 use crate::selection::Found;
 use crate::source::{ReadError, Source};
@@ -47,26 +47,27 @@ struct Start {
 
 impl Tails {
     /// Starts after `cursor`, or else now.
-    pub(super) fn open(look: &Look, cursor: Option<Cursor>) -> Result<Self, Problem> {
-        let journal = look.summaries.journal.clone();
-        let start = match (&look.fleet, &cursor) {
+    pub(super) fn open(lookup: &CallLookup, cursor: Option<Cursor>) -> Result<Self, Problem> {
+        let journal = lookup.summaries.journal.clone();
+        let start = match (&lookup.fleet, &cursor) {
             (Some(_), Some(Cursor::Node { .. })) => return Err(Cursor::foreign()),
             (Some(_), Some(Cursor::Fleet { time, entries })) => {
                 Start { time: Some(*time), entries: entries.clone() }
             }
             _ => Start::default(),
         };
-        let tail = |source: Source, next: u64| Tail::new(source, Arc::clone(&look.selection), next);
+        let tail =
+            |source: Source, next: u64| Tail::new(source, Arc::clone(&lookup.selection), next);
         let time = clock::now();
-        let next = match cursor.filter(|_| look.fleet.is_none()) {
+        let next = match cursor.filter(|_| lookup.fleet.is_none()) {
             Some(cursor) => cursor.entries_in(&journal)?,
-            None => start.entry_of(&look.own_source())?,
+            None => start.entry_of(&lookup.own_source())?,
         };
         let mut tails = Self {
             erasures: journal.erasures(),
             journal,
-            fleet: look.fleet.clone(),
-            own: tail(look.own_source(), next),
+            fleet: lookup.fleet.clone(),
+            own: tail(lookup.own_source(), next),
             others: Vec::new(),
             missing: Vec::new(),
             stopped: BTreeSet::new(),
@@ -74,7 +75,7 @@ impl Tails {
             polled: Instant::now(),
             checked: None,
         };
-        let Some(fleet) = &look.fleet else { return Ok(tails) };
+        let Some(fleet) = &lookup.fleet else { return Ok(tails) };
         let open = |node: &RosterNode| {
             let Some(source) = start.has_calls_of(fleet, node)?.then(|| fleet.source(node)) else {
                 return Ok(None);

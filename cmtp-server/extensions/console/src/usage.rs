@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::list::add_gaps;
-use crate::look::Look;
+use crate::lookup::CallLookup;
 use crate::search::Search;
 use crate::selection::Skipped;
 use crate::stream;
@@ -35,21 +35,21 @@ struct Totals {
     response_bytes: u64,
 }
 
-pub(super) async fn by_hour(look: &Look) -> Result<Response, Problem> {
-    let (mut search, _) = Search::start(look, None).await?;
-    let body = stream::body(look, async move |look, sink| {
+pub(super) async fn by_hour(lookup: &CallLookup) -> Result<Response, Problem> {
+    let (mut search, _) = Search::start(lookup, None).await?;
+    let body = stream::body(lookup, async move |lookup, sink| {
         sink.send("{\"usage\":[").await?;
         let mut hour = Hour::default();
         let mut skipped = Skipped::default();
         while !search.is_done() {
             let found;
-            (search, found) = search.next(&look, CHUNK_CALLS).await?;
+            (search, found) = search.next(&lookup, CHUNK_CALLS).await?;
             skipped.add(found.skipped);
             sink.send(String::from_iter(found.calls.iter().map(|call| hour.add(&call.row))))
                 .await?;
         }
         let mut gaps = json!({});
-        add_gaps(&mut gaps, &look, &search, skipped);
+        add_gaps(&mut gaps, &lookup, &search, skipped);
         let gaps = gaps.to_string();
         sink.send(format!("{}\n],{}\n", hour.take(), gaps.trim_start_matches('{'))).await
     });

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-use crate::look::Look;
+use crate::lookup::CallLookup;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -33,25 +33,25 @@ impl Drop for StopOnDrop<'_> {
 
 /// Runs a short `job` that reads journals, in its user's turn. If the viewer leaves, the look's search stops.
 pub(super) async fn run<T: Send + 'static>(
-    look: &Look,
+    lookup: &CallLookup,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let mut stop = StopOnDrop(Some(&look.selection.is_stopped));
-    let result = match look.fleet {
-        Some(_) => run_with_storage(look, job).await?,
-        None => run_locally(&look.entry, job).await?,
+    let mut stop = StopOnDrop(Some(&lookup.selection.is_stopped));
+    let result = match lookup.fleet {
+        Some(_) => run_with_storage(lookup, job).await?,
+        None => run_locally(&lookup.entry, job).await?,
     };
     stop.0 = None;
     Ok(result)
 }
 
 async fn run_with_storage<T: Send + 'static>(
-    look: &Look,
+    lookup: &CallLookup,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     static READERS: Semaphore = Semaphore::const_new(THREADS);
     let running = async {
-        let turn = look.entry.account().take_turn().await?;
+        let turn = lookup.entry.account().take_turn().await?;
         let reader = READERS.acquire().await;
         let job = move || {
             lower_priority();
@@ -63,7 +63,7 @@ async fn run_with_storage<T: Send + 'static>(
     let result = result.map_err(|_elapsed| {
         Problem::unavailable("the fleet's archive is too slow, or unreachable")
     })?;
-    look.charge_downloads().and(result)
+    lookup.charge_downloads().and(result)
 }
 
 /// Runs a short `job` that needs no archive, in its user's turn. Each user has one job in the queue at most.

@@ -72,7 +72,7 @@ pub struct Visit<'a> {
     pub stop: &'a CancellationToken,
     pub(super) is_grpc: bool,
     pub line: &'a mut AccessRecord,
-    pub standing: Standing,
+    pub auth_state: AuthState,
     /// Set if the client has asked for the proof as the response.
     pub(super) inline_proof: Option<InlineProof>,
     /// The realm in which a 401 offers to take a password.
@@ -83,7 +83,7 @@ pub struct Visit<'a> {
 
 /// The result of a request's authentication.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum AuthState {
     /// It has failed, or was not reached.
     Unknown,
     /// It has failed, but a valid client would send a password or a new token next.
@@ -171,7 +171,7 @@ impl Site {
         if matches!(cors, Cors::Unchecked) || is_for_proof && self.authenticator.leaves_to_api() {
             match Authenticator::unchecked(&request, visit.stranger) {
                 Some(identity) => {
-                    visit.standing = Standing::User;
+                    visit.auth_state = AuthState::User;
                     let mut response = self.call(request, identity, visit).await?;
                     access_log::set_call(visit.line, &response);
                     remove_proof_realm(response.http.headers_mut());
@@ -238,10 +238,10 @@ impl Site {
             .authenticator
             .authenticate(request, has_inline_proof, visit.stranger, visit.line)
             .await;
-        visit.standing = match &identity {
-            Ok(_) => Standing::User,
-            Err(_) if awaits_challenge || has_bearer(request.headers()) => Standing::Challenged,
-            Err(_) => Standing::Unknown,
+        visit.auth_state = match &identity {
+            Ok(_) => AuthState::User,
+            Err(_) if awaits_challenge || has_bearer(request.headers()) => AuthState::Challenged,
+            Err(_) => AuthState::Unknown,
         };
         identity
     }

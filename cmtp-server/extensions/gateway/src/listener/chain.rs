@@ -39,8 +39,8 @@ pub(crate) struct Chain {
 /// A reason for clients to reject a chain. Its text continues a sentence about the certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Defect {
-    Time(Lapse),
-    IntermediateTime(Lapse),
+    Time(OutsideValidity),
+    IntermediateTime(OutsideValidity),
     /// These host names are not covered.
     Names(Vec<String>),
     OtherPurpose,
@@ -51,7 +51,7 @@ pub enum Defect {
 
 /// The bound that the current time is outside of, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lapse {
+pub enum OutsideValidity {
     Before(u64),
     After(u64),
 }
@@ -96,7 +96,7 @@ impl Chain {
 
     /// Returns the reason that all clients reject this chain now.
     pub(crate) fn time_defect(&self) -> Option<Defect> {
-        Lapse::of(self.validity.as_ref()?).map(Defect::Time)
+        OutsideValidity::of(self.validity.as_ref()?).map(Defect::Time)
     }
 
     /// Returns whether the certificate is for the host name or address `host`.
@@ -120,7 +120,8 @@ impl Chain {
     pub(crate) fn notice(&self) -> Option<String> {
         // ACME renews when a third is left, so half of that means that it fails.
         let is_ending = |it: &&Range<u64>| {
-            Lapse::of(it).is_none() && now_seconds() + (length(it) / 6).min(NOTICE_SECONDS) > it.end
+            OutsideValidity::of(it).is_none()
+                && now_seconds() + (length(it) / 6).min(NOTICE_SECONDS) > it.end
         };
         if let Some(own) = self.validity.as_ref().filter(is_ending) {
             return Some(format!("expires at {}; renew it", date(own.end)));
@@ -155,13 +156,13 @@ impl Chain {
 
     fn issuer_defect(&self) -> Option<Defect> {
         match &self.intermediates {
-            Some(all) => all.iter().find_map(Lapse::of).map(Defect::IntermediateTime),
+            Some(all) => all.iter().find_map(OutsideValidity::of).map(Defect::IntermediateTime),
             None => Some(Defect::OtherIssuer),
         }
     }
 }
 
-impl Lapse {
+impl OutsideValidity {
     fn of(validity: &Range<u64>) -> Option<Self> {
         if now_seconds() + CLOCK_SKEW_SECONDS < validity.start {
             return Some(Self::Before(validity.start));
@@ -173,11 +174,13 @@ impl Lapse {
 impl fmt::Display for Defect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Time(lapse @ Lapse::Before(_)) => write!(f, "{lapse}, so clients reject it"),
-            Self::Time(lapse) => write!(f, "{lapse}, so clients reject it; renew it"),
-            Self::IntermediateTime(lapse) => write!(
+            Self::Time(bound @ OutsideValidity::Before(_)) => {
+                write!(f, "{bound}, so clients reject it")
+            }
+            Self::Time(bound) => write!(f, "{bound}, so clients reject it; renew it"),
+            Self::IntermediateTime(bound) => write!(
                 f,
-                "has an intermediate that {lapse}, so clients may reject it; get the current chain"
+                "has an intermediate that {bound}, so clients may reject it; get the current chain"
             ),
             Self::Names(names) => {
                 write!(f, "is not for {}, so clients reject it", names.join(", "))
@@ -198,7 +201,7 @@ impl fmt::Display for Defect {
     }
 }
 
-impl fmt::Display for Lapse {
+impl fmt::Display for OutsideValidity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Before(start) => write!(f, "is not valid before {}", date(start)),
@@ -225,8 +228,9 @@ fn intermediates(chain: &[CertificateDer<'_>]) -> Option<Vec<Range<u64>>> {
                 && (last != own || !has_other_signer(own, it))
         };
         // A file may have an issuer's old and new certificate.
-        let rank =
-            |it: &&CertificateDer<'_>| validity(it).map(|it| (Lapse::of(&it).is_none(), it.end));
+        let rank = |it: &&CertificateDer<'_>| {
+            validity(it).map(|it| (OutsideValidity::of(&it).is_none(), it.end))
+        };
         let Some(issuer) = unused.iter().copied().filter(is_issuer).max_by_key(rank) else {
             return (last != own || unused.is_empty()).then_some(path);
         };

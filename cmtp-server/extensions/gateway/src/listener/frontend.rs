@@ -23,7 +23,7 @@ use crate::access_log;
 use crate::listener::certificates::Certificates;
 use crate::listener::metrics::Metrics;
 use crate::listener::proxy_protocol::Header;
-use crate::site::{Site, Standing, Visit};
+use crate::site::{AuthState, Site, Visit};
 use crate::users::cors::Cors;
 use crate::users::forwarded::{Balancers, Client};
 use crate::users::limits::UserLimits;
@@ -201,7 +201,7 @@ impl Frontend {
             stop: &self.stop,
             is_grpc: responder.is_grpc(),
             line: &mut line,
-            standing: Standing::Unknown,
+            auth_state: AuthState::Unknown,
             inline_proof: None,
             realm: None,
             resource: None,
@@ -228,8 +228,8 @@ impl Frontend {
             }
             Err(problem) => (Err(problem), Cors::Off),
         };
-        let Visit { standing, realm, resource, .. } = visit;
-        let result = count(stranger, standing, result).await;
+        let Visit { auth_state, realm, resource, .. } = visit;
+        let result = count(stranger, auth_state, result).await;
         let status = result.as_ref().map_or_else(Problem::status, Response::status);
         measured.finish(status);
         access_log::set_result(&mut line, &result);
@@ -254,7 +254,7 @@ impl Frontend {
         if is_http1 && self.leaving.is_cancelled() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        let is_limited = is_rejected || standing != Standing::User;
+        let is_limited = is_rejected || auth_state != AuthState::User;
         access_log::finish(line, if is_limited { rejections.limit(response) } else { response })
     }
 
@@ -315,18 +315,18 @@ fn no_proxy_header(proxy: IpAddr) -> Problem {
 /// [DOR-28] Counts the response to a request that was not authenticated.
 async fn count(
     stranger: Stranger<'_>,
-    standing: Standing,
+    auth_state: AuthState,
     result: Result<Response, Problem>,
 ) -> Result<Response, Problem> {
-    let counted = match (standing, &result) {
-        (Standing::User, _) => Ok(()),
+    let counted = match (auth_state, &result) {
+        (AuthState::User, _) => Ok(()),
         (_, Ok(_)) => stranger.count_success().await,
         // A load balancer tries another node after a 503, but not after a 429.
         (_, Err(problem)) if problem.status().is_server_error() => {
             stranger.count_error().or(Ok(()))
         }
-        (Standing::Challenged, Err(_)) => stranger.count_challenge(),
-        (Standing::Unknown, Err(_)) => stranger.count_error(),
+        (AuthState::Challenged, Err(_)) => stranger.count_challenge(),
+        (AuthState::Unknown, Err(_)) => stranger.count_error(),
     };
     counted.and(result)
 }

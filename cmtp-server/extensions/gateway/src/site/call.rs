@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use cmtp_client_core::in_process::{CutCause, UncheckedCaller};
 use cmtp_client_door::{
-    CallDetails, CallResponse, ClientAddress, Lapse, Problem, User, is_websocket,
+    CallDetails, CallResponse, ClientAddress, CredentialWatch, Problem, User, is_websocket,
 };
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
@@ -18,7 +18,7 @@ use crate::proofs::{self, Owner};
 use crate::site::{Site, Visit, waits_for_challenge};
 use crate::users::api_credential::Presented;
 use crate::users::caching::{is_for_shared_caches, make_private, might_be_shared, vary_by_user};
-use crate::users::credentials::{Identity, X_API_KEY, lapse_problem, unauthorized};
+use crate::users::credentials::{Identity, X_API_KEY, invalidation_problem, unauthorized};
 use crate::users::forwarded::Client;
 use crate::users::key_headers::KeyHeader;
 use crate::users::limits::{Party, Permit, has_length};
@@ -64,8 +64,9 @@ impl Site {
             is_websocket,
         };
         let user = Arc::clone(&identity.user);
-        let lapse = Lapse::new(self.authenticator.lapsed(identity), lapse_problem);
-        let permit = self.wait_for_permit(party, &user, size, &lapse, visit).await?;
+        let watch =
+            CredentialWatch::new(self.authenticator.invalidated(identity), invalidation_problem);
+        let permit = self.wait_for_permit(party, &user, size, &watch, visit).await?;
         let credential = presented.and_then(|it| it.credential);
         let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
@@ -89,12 +90,12 @@ impl Site {
             }
             (None, _) => {
                 let request = request.map(|body| {
-                    Self::metered(body, &lapse, &permit, Role::Request, has_messages, None)
+                    Self::metered(body, &watch, &permit, Role::Request, has_messages, None)
                 });
                 let details = CallDetails {
-                    user: Some(Self::user(user, lapse.clone(), &permit, client, head)),
+                    user: Some(Self::user(user, watch.clone(), &permit, client, head)),
                     address: Some(ClientAddress(client.ip)),
-                    lapse: Some(lapse.clone()),
+                    credential_watch: Some(watch.clone()),
                     unchecked,
                     inline_proof: visit.inline_proof,
                     span: visit.line.span(),
@@ -144,7 +145,7 @@ impl Site {
         let cut_cause = response.cut_cause.take();
         response.http = response
             .http
-            .map(|body| Self::metered(body, &lapse, &permit, role, has_messages, cut_cause));
+            .map(|body| Self::metered(body, &watch, &permit, role, has_messages, cut_cause));
         Ok(response)
     }
 
@@ -199,7 +200,7 @@ impl Site {
 
     pub(super) fn user(
         identity: Arc<DoorUser>,
-        lapse: Lapse,
+        watch: CredentialWatch,
         permit: &Arc<Permit>,
         client: Client,
         head: usize,
@@ -207,7 +208,7 @@ impl Site {
         let share = permit.account.share.clone();
         let permit = Arc::clone(permit);
         let admit = Arc::new(move || {
-            lapse.check()?;
+            watch.check()?;
             permit.account.take_request(head, Duration::ZERO).map(drop)
         });
         User { identity, share, is_https: client.is_https, admit }
@@ -215,7 +216,7 @@ impl Site {
 
     pub(super) fn metered(
         body: Body,
-        lapse: &Lapse,
+        watch: &CredentialWatch,
         permit: &Arc<Permit>,
         role: Role,
         has_messages: bool,
@@ -227,7 +228,7 @@ impl Site {
         Body::new(Metered {
             body: Some(body),
             permit: Arc::clone(permit),
-            lapsed: lapse.reason(),
+            invalidated: watch.reason(),
             role,
             has_messages,
             cut_cause,

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::Response;
-use cmtp_client_door::{CallDetails, CallResponse, ClientAddress, Lapse, Problem};
+use cmtp_client_door::{CallDetails, CallResponse, ClientAddress, CredentialWatch, Problem};
 use cmtp_codec::http::DoorUser;
 
 use crate::site::call::LAYERS_SIZE;
 use crate::site::{Site, Visit};
-use crate::users::credentials::lapse_problem;
+use crate::users::credentials::invalidation_problem;
 use crate::users::forwarded::Client;
 use crate::users::limits::{Account, Party, Permit};
 use crate::users::metered::Role;
@@ -19,7 +19,7 @@ use crate::users::queue::RequestSize;
 #[derive(Clone)]
 pub struct Entry {
     permit: Arc<Permit>,
-    lapse: Lapse,
+    watch: CredentialWatch,
 }
 
 impl Site {
@@ -29,7 +29,7 @@ impl Site {
         party: Party,
         user: &Arc<DoorUser>,
         bytes: usize,
-        lapse: Lapse,
+        watch: CredentialWatch,
         visit: &Visit<'_>,
     ) -> Result<Entry, Problem> {
         let head = LAYERS_SIZE + bytes;
@@ -40,7 +40,7 @@ impl Site {
             counts_by_address: false,
             is_websocket: false,
         };
-        Ok(Entry { permit: self.wait_for_permit(party, user, size, &lapse, visit).await?, lapse })
+        Ok(Entry { permit: self.wait_for_permit(party, user, size, &watch, visit).await?, watch })
     }
 
     /// Waits for a place among the requests of `party`, unless its credential or the listener ends first.
@@ -50,14 +50,14 @@ impl Site {
         party: Party,
         user: &Arc<DoorUser>,
         size: RequestSize,
-        lapse: &Lapse,
+        watch: &CredentialWatch,
         visit: &Visit<'_>,
     ) -> Result<Arc<Permit>, Problem> {
         let permit = tokio::select! {
             biased;
             permit = self.limiter.account(party, user).enter(size, visit.backlog) => Arc::new(permit?),
             () = visit.stop.cancelled() => return Err(Problem::unavailable(STOPPING).after(1)),
-            reason = lapse.reason() => return Err(lapse_problem(reason)),
+            reason = watch.reason() => return Err(invalidation_problem(reason)),
         };
         visit.rejections.accept();
         Ok(permit)
@@ -67,11 +67,11 @@ impl Site {
     pub async fn call_as(
         &self,
         user: DoorUser,
-        Entry { permit, lapse }: &Entry,
+        Entry { permit, watch }: &Entry,
         client: Client,
         request: Request,
     ) -> Result<CallResponse, Problem> {
-        let user = Self::user(Arc::new(user), lapse.clone(), permit, client, LAYERS_SIZE);
+        let user = Self::user(Arc::new(user), watch.clone(), permit, client, LAYERS_SIZE);
         let details = CallDetails {
             user: Some(user),
             address: Some(ClientAddress(client.ip)),
@@ -86,21 +86,21 @@ impl Entry {
         &self.permit.account
     }
 
-    /// Lets the response end with `lapse` instead.
-    pub fn until(self, lapse: Lapse) -> Self {
-        Self { lapse, ..self }
+    /// Lets the response end with `watch` instead.
+    pub fn until(self, watch: CredentialWatch) -> Self {
+        Self { watch, ..self }
     }
 
     /// Fails if the response must end.
     pub fn check(&self) -> Result<(), Problem> {
-        self.lapse.check()
+        self.watch.check()
     }
 
     /// Charges `response` to the user, and ends it with their credential.
     pub fn meter(&self, response: Response) -> Response {
         self.permit.note_response(&response);
         response
-            .map(|body| Site::metered(body, &self.lapse, &self.permit, Role::Response, false, None))
+            .map(|body| Site::metered(body, &self.watch, &self.permit, Role::Response, false, None))
     }
 }
 

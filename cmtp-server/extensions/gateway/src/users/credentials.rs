@@ -280,7 +280,7 @@ impl Authenticator {
     }
 
     /// Returns a future that ends once the credential of `identity` is no longer valid.
-    pub fn lapsed(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
+    pub fn invalidated(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
         let mut keys = self.keys.subscribe();
         let mut current = self.issuers.subscribe();
         let mut allows_anonymous = self.allows_anonymous.subscribe();
@@ -519,14 +519,14 @@ pub fn unauthorized(detail: impl Into<String>) -> Problem {
         .with_header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
 }
 
-/// Returns the error for a request that ends for a `reason` from [`Authenticator::lapsed`].
-pub(crate) fn lapse_problem(reason: &'static str) -> Problem {
+/// Returns the error for a request that ends for a `reason` from [`Authenticator::invalidated`].
+pub(crate) fn invalidation_problem(reason: &'static str) -> Problem {
     // A 401 would tell the client to discard a key that is valid.
-    if reason == KEY_CHANGED { Problem::unavailable(reason) } else { lapsed_credential(reason) }
+    if reason == KEY_CHANGED { Problem::unavailable(reason) } else { invalid_credential(reason) }
 }
 
-/// Like `lapse_problem`, but always 401, which no client repeats by itself.
-pub fn lapsed_credential(reason: &'static str) -> Problem {
+/// Like `invalidation_problem`, but always 401, which no client repeats by itself.
+pub fn invalid_credential(reason: &'static str) -> Problem {
     match reason {
         KEY_EXPIRED => unauthorized(reason).with_word(ErrorWord::KeyExpired),
         _ => unauthorized(reason),

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hyper::body::{Frame, SizeHint};
 
-use crate::users::credentials::{lapse_problem, lapsed_credential};
+use crate::users::credentials::{invalid_credential, invalidation_problem};
 use crate::users::limits::Permit;
 
 /// A request or response body of a user.
@@ -21,7 +21,7 @@ pub(crate) struct Metered {
     pub(crate) body: Option<Body>,
     pub(crate) permit: Arc<Permit>,
     /// Ends once the user's credential is no longer valid, and gives the reason.
-    pub(crate) lapsed: Shared<BoxFuture<'static, &'static str>>,
+    pub(crate) invalidated: Shared<BoxFuture<'static, &'static str>>,
     pub(crate) role: Role,
     /// Whether each frame may become a layer of its own.
     pub(crate) has_messages: bool,
@@ -66,13 +66,13 @@ impl HttpBody for Metered {
         // [DOR-12] A stream MUST end once its credential is no longer valid.
         if is_stream
             && !matches!(polled, Poll::Ready(None))
-            && let Poll::Ready(reason) = this.lapsed.poll_unpin(context)
+            && let Poll::Ready(reason) = this.invalidated.poll_unpin(context)
         {
             // A gRPC client might repeat a call that ends as unavailable.
             let problem = if this.role == Role::Request {
-                lapse_problem(reason)
+                invalidation_problem(reason)
             } else {
-                lapsed_credential(reason)
+                invalid_credential(reason)
             };
             return Poll::Ready(Some(this.end(problem, reason)));
         }

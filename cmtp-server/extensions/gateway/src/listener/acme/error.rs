@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use instant_acme::Problem;
 
 use crate::listener::acme::client::HttpError;
-use crate::listener::chain::{Defect, Lapse};
+use crate::listener::chain::{Defect, OutsideValidity};
 use crate::listener::error::HttpsError;
 
 /// The reason that an attempt has brought no certificate.
@@ -68,7 +68,7 @@ impl AcmeError {
             Self::NoChallenge
                 | Self::Validation(_)
                 | Self::NotIssued(_)
-                | Self::Defect(Defect::Time(Lapse::After(_)))
+                | Self::Defect(Defect::Time(OutsideValidity::After(_)))
         ) || self.problem("badCSR").is_some()
     }
 

@@ -9,12 +9,12 @@ use crate::problem::Problem;
 
 /// [DOR-12] A signal that ends a user's call once their credential is no longer valid.
 #[derive(Clone)]
-pub struct Lapse {
+pub struct CredentialWatch {
     reason: Shared<BoxFuture<'static, &'static str>>,
     problem: fn(&'static str) -> Problem,
 }
 
-impl Lapse {
+impl CredentialWatch {
     /// `reason` ends with the credential, and `problem` converts its result to the client's error.
     pub fn new(
         reason: impl Future<Output = &'static str> + Send + 'static,
@@ -40,8 +40,8 @@ impl Lapse {
     }
 
     /// Waits until the credential ends, and returns the reason and the error. With `None`, it waits forever.
-    pub(crate) async fn wait(lapse: Option<Self>) -> (&'static str, Problem) {
-        let Some(Self { reason, problem }) = lapse else { return pending().await };
+    pub(crate) async fn wait(watch: Option<Self>) -> (&'static str, Problem) {
+        let Some(Self { reason, problem }) = watch else { return pending().await };
         let reason = reason.await;
         (reason, problem(reason))
     }

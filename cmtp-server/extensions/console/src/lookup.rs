@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use cmtp_client_audit::summary::Sender;
-use cmtp_client_door::{Lapse, Problem};
+use cmtp_client_door::{CredentialWatch, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
 use cmtp_policy::User;
@@ -17,7 +17,7 @@ use cmtp_server_core::access::rule::check_not_removed;
 use cmtp_server_core::config::ConsoleSettings;
 use cmtp_server_gateway::in_process::{Current, InProcess, problem};
 use cmtp_server_gateway::site::{Entry, Visit};
-use cmtp_server_gateway::users::credentials::{check_no_known_key, lapsed_credential};
+use cmtp_server_gateway::users::credentials::{check_no_known_key, invalid_credential};
 use cmtp_server_node::summaries::Summaries;
 use cmtp_server_store::clock::{micros, now};
 use cmtp_spec::binding;
@@ -34,9 +34,10 @@ use crate::selection::{Own, Selection};
 use crate::source::Source;
 use crate::tab::Tab;
 
-/// A request that the policies have permitted, and that the journal has. Only [`Console::look`] makes one.
+/// A request that the policies have permitted, and that the journal has: the specification's "look".
+/// Only [`Console::lookup`] makes one.
 #[derive(Clone)]
-pub(super) struct Look {
+pub(super) struct CallLookup {
     pub(super) node: Arc<InProcess>,
     pub(super) entry: Entry,
     pub(super) viewer: Arc<DoorUser>,
@@ -53,7 +54,7 @@ pub(super) struct Look {
     pub(super) notes: Arc<[String]>,
 }
 
-impl Look {
+impl CallLookup {
     pub(super) fn own_source(&self) -> Source {
         Source::own(self.summaries.clone(), self.fleet.as_ref().map(|it| it.own))
     }
@@ -83,12 +84,12 @@ impl Look {
 
 impl Console {
     /// [LOK-4] Journals the request. A node MUST send no result before that entry is durable.
-    pub(super) async fn look(
+    pub(super) async fn lookup(
         &self,
         viewer: &Viewer,
         query: &Query,
         visit: &mut Visit<'_>,
-    ) -> Result<Look, Problem> {
+    ) -> Result<CallLookup, Problem> {
         let current = self.node.latest()?;
         let selection = Arc::new(Self::select(&current, viewer, query)?);
         let separator = if query.look_query.is_empty() { "" } else { "?" };
@@ -97,7 +98,7 @@ impl Console {
             .body(Body::empty())
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         check_no_known_key(&request, visit.stranger)?;
-        let credential = Lapse::new(viewer.lapsed.clone(), lapsed_credential);
+        let credential = CredentialWatch::new(viewer.invalidated.clone(), invalid_credential);
         let entry = self
             .site
             .enter(viewer.party(), &viewer.user, query.look_query.len(), credential, visit)
@@ -109,19 +110,19 @@ impl Console {
         let target = target_of(&current, &query.look_path)?;
         let withdrawn =
             withdrawn(Arc::clone(&self.node), viewer.clone(), selection.tab.clone(), target);
-        let lapsed = viewer.lapsed.clone();
+        let invalidated = viewer.invalidated.clone();
         let ended = async move {
-            tokio::select! { reason = lapsed => reason, reason = withdrawn => reason }
+            tokio::select! { reason = invalidated => reason, reason = withdrawn => reason }
         };
         let journal = current.node.pipeline().ledger.journal.follow();
         let horizon = current.live.config.retention.age.map(|it| now().saturating_sub(micros(it)));
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
-        Ok(Look {
+        Ok(CallLookup {
             notes: notes::of(&selection, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
-            entry: entry.until(Lapse::new(ended, lapsed_credential)),
+            entry: entry.until(CredentialWatch::new(ended, invalid_credential)),
             viewer: Arc::clone(&viewer.user),
             api: selection.tab.api().unwrap_or(own_api(&current)?).clone(),
             selection,
