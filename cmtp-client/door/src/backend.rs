@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::backend::link_token::LinkToken;
 use crate::backend::local::LocalNode;
-use crate::backend::received::{Proof, Received};
+use crate::backend::received::{Received, ReceivedProof};
 use crate::backend::recording::Recorded;
 use crate::backend::relay::Relay;
 use crate::backend::remote::RemoteNode;
@@ -192,15 +192,15 @@ impl Backend {
     }
 
     /// Stores a proof durably, unless that is done.
-    pub(super) async fn store(&self, id: Uuid, owner: Owner, proof: Proof) -> Recorded {
+    pub(super) async fn store(&self, id: Uuid, owner: Owner, proof: ReceivedProof) -> Recorded {
         match (proof, self) {
-            (Proof::Written(recorded), _) => recorded,
-            (Proof::Whole(proof), Self::Remote(node)) => {
+            (ReceivedProof::Written(recorded), _) => recorded,
+            (ReceivedProof::Whole(proof), Self::Remote(node)) => {
                 let has_proof = Box::pin(node.store_proof(id, owner, proof.clone())).await;
                 Recorded { has_proof, recent: Some(proof) }
             }
             // The journal has it.
-            (Proof::Whole(_), Self::Local(_)) => Recorded { has_proof: true, recent: None },
+            (ReceivedProof::Whole(_), Self::Local(_)) => Recorded { has_proof: true, recent: None },
         }
     }
 

@@ -88,7 +88,7 @@ enum Mapping {
 }
 
 /// The parts in which gateways differ, besides their [`Mapping`].
-struct Parts {
+struct GatewayParts {
     scope: Scope,
     memory: Arc<Memory>,
     allows_cors: bool,
@@ -111,8 +111,14 @@ impl Gateway {
         let proofs = api.as_ref().map(|api| Arc::clone(&api.proofs));
         let node = Box::new(RemoteNode::new(channel, peers, proofs));
         let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
-        let parts =
-            Parts { scope, memory: Arc::default(), allows_cors, record_recent, upkeep, warn };
+        let parts = GatewayParts {
+            scope,
+            memory: Arc::default(),
+            allows_cors,
+            record_recent,
+            upkeep,
+            warn,
+        };
         Self::assemble(parts, move |context| match api {
             Some(ApiConfig { name, peer, .. }) => {
                 let backend = Backend::Remote(node);
@@ -135,7 +141,7 @@ impl Gateway {
         let GatewayConfig { mut scope, warn, .. } = config;
         scope.include_root(node.api());
         let upkeep = Upkeep::start(upkeep, &proofs.amender(), &EvidenceSource::Https(node.clone()));
-        let parts = Parts {
+        let parts = GatewayParts {
             scope,
             memory: Arc::default(),
             allows_cors: false,
@@ -146,8 +152,8 @@ impl Gateway {
         Self::assemble(parts, move |_context| Mapping::Https(HttpsProxy::new(node, proofs)))
     }
 
-    fn assemble(parts: Parts, mapping: impl FnOnce(Arc<Context>) -> Mapping) -> Arc<Self> {
-        let Parts { scope, memory, allows_cors, record_recent, upkeep, warn } = parts;
+    fn assemble(parts: GatewayParts, mapping: impl FnOnce(Arc<Context>) -> Mapping) -> Arc<Self> {
+        let GatewayParts { scope, memory, allows_cors, record_recent, upkeep, warn } = parts;
         let closing = CancellationToken::new();
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
@@ -413,7 +419,7 @@ impl Gateway {
     pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
         let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
         scope.include_root(&name);
-        let parts = Parts {
+        let parts = GatewayParts {
             scope,
             memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
             allows_cors: false,

@@ -73,7 +73,7 @@ pub struct SecretSides {
 
 /// A streamed response. Dropping it ends the stream.
 pub(crate) struct LocalStream {
-    reader: PartReader,
+    reader: SealedPartReader,
     pub(crate) head: Option<Layer>,
     pub(crate) secrets: Secrets,
     pub(crate) index: Option<JournalIndex>,
@@ -86,7 +86,7 @@ pub(crate) struct LocalStream {
 }
 
 /// Runs an exchange, and receives its response.
-struct PartReader {
+struct SealedPartReader {
     /// `None` once the exchange has ended, or has a task of its own.
     running: Option<BoxFuture<'static, Result<(), Problem>>>,
     is_write: bool,
@@ -151,7 +151,7 @@ pub(crate) async fn call(
         stop: stop.clone(),
         cut_cause: cut_cause.clone(),
     };
-    let mut reader = PartReader {
+    let mut reader = SealedPartReader {
         running: Some(node.execute(request)),
         is_write: relay.is_write,
         parts: receiver,
@@ -222,7 +222,7 @@ impl LocalStream {
     }
 }
 
-impl PartReader {
+impl SealedPartReader {
     /// Returns the next part, without its input layers. Cancel safe.
     async fn next(&mut self) -> Result<SealedPart, Problem> {
         let mut part = self.receive().await?.ok_or_else(|| {
@@ -272,7 +272,7 @@ impl PartReader {
     }
 }
 
-impl Drop for PartReader {
+impl Drop for SealedPartReader {
     fn drop(&mut self) {
         // [JRN-2] A started exchange runs to its end, even if the client has left.
         self.parts.close();

@@ -17,7 +17,7 @@ use crate::problem::Problem;
 
 /// A response whose head may be forwarded.
 pub(crate) enum Received {
-    Complete(Complete, Proof),
+    Complete(Complete, ReceivedProof),
     Streamed(Chunks, Recording),
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Complete {
 }
 
 /// The proof of a complete response.
-pub(crate) enum Proof {
+pub(crate) enum ReceivedProof {
     /// The exchange in stored form, if the gateway stores exchanges. In the node, it is the frames for the user.
     Whole(Bytes),
     /// The proof of a duplex call, which was written as it arrived.
@@ -80,7 +80,7 @@ impl From<NodeResponse> for Received {
     fn from(response: NodeResponse) -> Self {
         match response {
             NodeResponse::Complete { answer, stored } => {
-                Self::Complete(Complete::Remote(answer), Proof::Whole(stored))
+                Self::Complete(Complete::Remote(answer), ReceivedProof::Whole(stored))
             }
             NodeResponse::Streamed(streaming) => {
                 Self::Streamed(Chunks::Remote(streaming), Recording::default())
@@ -93,7 +93,7 @@ impl From<LocalResponse> for Received {
     fn from(response: LocalResponse) -> Self {
         match response {
             LocalResponse::Complete(outline, index, frames) => {
-                Self::Complete(Complete::Outline(outline, index), Proof::Whole(frames))
+                Self::Complete(Complete::Outline(outline, index), ReceivedProof::Whole(frames))
             }
             LocalResponse::Streamed(stream) => {
                 Self::Streamed(Chunks::Local(stream), Recording::default())

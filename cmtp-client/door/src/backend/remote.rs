@@ -12,7 +12,7 @@ use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PublicKey};
 use uuid::Uuid;
 
-use crate::backend::received::{Chunks, Complete, Proof, Received, announced_length};
+use crate::backend::received::{Chunks, Complete, Received, ReceivedProof, announced_length};
 use crate::backend::recording::Recording;
 use crate::backend::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
 use crate::backend::removed::RemovedUsers;
@@ -178,7 +178,10 @@ impl RemoteNode {
         let ending = streaming.finish().await.map_err(failed)?;
         let outline = ending.into_outline(relay.request.origin().clone());
         let outline = outline.ok_or_else(|| failed(CallError::Lost))?;
-        Ok(Received::Complete(Complete::Outline(Box::new(outline), None), Proof::Written(recorded)))
+        Ok(Received::Complete(
+            Complete::Outline(Box::new(outline), None),
+            ReceivedProof::Written(recorded),
+        ))
     }
 
     /// Returns the identity that signs requests.

@@ -20,7 +20,7 @@ use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::backend::Backend;
-use crate::backend::received::{Proof, Received};
+use crate::backend::received::{Received, ReceivedProof};
 use crate::backend::relay::Relay;
 use crate::backend::routes::{InputKind, Route};
 use crate::call::{CallDetails, CallResponse};
@@ -49,7 +49,7 @@ pub(crate) struct ApiProxy {
 }
 
 /// An HTTP request that has been read, and the resources that it holds.
-struct Call {
+struct ApiCall {
     head: Parts,
     body: CallBody,
     details: CallDetails,
@@ -103,7 +103,7 @@ impl ApiProxy {
             request = self.read(&head, &details, &route, is_grpc)?;
         }
         self.backend.check_space(body.whole.len())?;
-        let call = Arc::new(Call { head, body, details, share, is_grpc });
+        let call = Arc::new(ApiCall { head, body, details, share, is_grpc });
         let mut may_repeat = self.peer.is_none();
         loop {
             if let Some(deadline) = deadline {
@@ -166,7 +166,7 @@ impl ApiProxy {
         route: &Route,
         request: ApiRequest,
         head: McpHead,
-        call: &Arc<Call>,
+        call: &Arc<ApiCall>,
     ) -> Result<CallResponse, Problem> {
         let send = move |named: McpCall| async move {
             let request = request.for_mcp_call(&named, &self.name, self.scope())?;
@@ -181,9 +181,10 @@ impl ApiProxy {
         self: &Arc<Self>,
         route: &Route,
         ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
-        call: Arc<Call>,
+        call: Arc<ApiCall>,
     ) -> Result<CallResponse, Problem> {
-        let Call { head, body: CallBody { whole: body, input, .. }, details, is_grpc, .. } = &*call;
+        let ApiCall { head, body: CallBody { whole: body, input, .. }, details, is_grpc, .. } =
+            &*call;
         let user = details.user.as_ref();
         headers.fields.extend(input.as_ref().map(|input| input.length.field()));
         if let Some(user) = user {
@@ -294,7 +295,7 @@ impl ApiProxy {
         &self,
         relay: &Relay,
         sender: Option<Sender>,
-        call: &Call,
+        call: &ApiCall,
     ) -> Result<CallResponse, Problem> {
         let Context { warnings, recent, .. } = &*self.context;
         let share = &call.share;
@@ -325,7 +326,7 @@ impl ApiProxy {
                 (response, is_journaled)
             }
             // [WHD-5] Without a session, the node has not checked whether the path is withheld.
-            Received::Complete(complete, Proof::Whole(_))
+            Received::Complete(complete, ReceivedProof::Whole(_))
                 if user.is_some()
                     && complete.view().refused_at() == Some(Step::ADMIT)
                     && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
@@ -344,7 +345,7 @@ impl ApiProxy {
                 let mut response = client
                     .complete(complete.view())
                     .unwrap_or_else(|problem| explain(problem).into_response());
-                if let (Some(inline), Proof::Whole(frames)) = (inline, &proof) {
+                if let (Some(inline), ReceivedProof::Whole(frames)) = (inline, &proof) {
                     *response.body_mut() = Body::empty();
                     if !relay.is_write {
                         share.memory.check_share(frames.len())?;
@@ -394,7 +395,7 @@ impl ApiProxy {
     }
 }
 
-impl Call {
+impl ApiCall {
     fn client(&self, relay: &Relay) -> HttpClient<'_> {
         HttpClient {
             head: &self.head,

@@ -49,7 +49,7 @@ pub(crate) struct HttpsProxy {
 }
 
 /// An HTTP request that has been read.
-struct Call {
+struct HttpsCall {
     head: request::Parts,
     url: HttpsUrl,
     body: Bytes,
@@ -109,7 +109,7 @@ impl HttpsProxy {
             ));
         }
         let (body, charge) = read_body(body, self.node.body_max(), &context.memory).await?;
-        self.send(context, Call { head, url, body, charge, is_write }).await
+        self.send(context, HttpsCall { head, url, body, charge, is_write }).await
     }
 
     /// [MCP-10] Forwards a request to an MCP route, whose body decides on its target.
@@ -129,7 +129,7 @@ impl HttpsProxy {
             context.scope.check_path(api, &mcp::target(&call, api)?)?;
             let url =
                 self.node.url().with_path(endpoint.server_path(call.path()), head.uri.query());
-            let call = Call { head, url, body, charge, is_write: call.is_write() };
+            let call = HttpsCall { head, url, body, charge, is_write: call.is_write() };
             self.send(context, call).await.map(CallResponse::from)
         };
         Ok(mcp::forward(checked, audience, parsed, send).await?.http)
@@ -138,7 +138,7 @@ impl HttpsProxy {
     async fn send(
         &self,
         context: &Arc<Context>,
-        Call { head, url, body, charge, is_write }: Call,
+        HttpsCall { head, url, body, charge, is_write }: HttpsCall,
     ) -> Result<Response, Problem> {
         self.proofs.check_space(body.len())?;
         let mut request = HttpsRequest::new(head.method.clone(), url);

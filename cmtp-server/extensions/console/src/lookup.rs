@@ -16,7 +16,7 @@ use cmtp_server_core::access::looks::LookRule;
 use cmtp_server_core::access::rule::check_not_removed;
 use cmtp_server_core::config::ConsoleSettings;
 use cmtp_server_gateway::in_process::{Current, InProcess, problem};
-use cmtp_server_gateway::site::{Entry, Visit};
+use cmtp_server_gateway::site::{SiteEntry, Visit};
 use cmtp_server_gateway::users::credentials::{check_no_known_key, invalid_credential};
 use cmtp_server_node::summaries::Summaries;
 use cmtp_server_store::clock::{micros, now};
@@ -39,7 +39,7 @@ use crate::tab::Tab;
 #[derive(Clone)]
 pub(super) struct CallLookup {
     pub(super) node: Arc<InProcess>,
-    pub(super) entry: Entry,
+    pub(super) entry: SiteEntry,
     pub(super) viewer: Arc<DoorUser>,
     /// The API under which its exports count.
     pub(super) api: ApiName,

@@ -11,7 +11,7 @@ use cmtp_client_audit::summary::CallRow;
 use cmtp_client_door::Problem;
 use cmtp_codec::fleet::NodeState;
 use cmtp_server_gateway::proofs::journal::{ArchiveReader, CallProof, JournalProofs};
-use cmtp_server_gateway::proofs::{self, Owner, ProofSource, incomplete};
+use cmtp_server_gateway::proofs::{self, ProofOwner, ProofSource, incomplete};
 use data_encoding::HEXLOWER;
 use tokio::time::sleep;
 
@@ -71,7 +71,7 @@ async fn as_link(
     }
     let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
     let source: Arc<dyn ProofSource> = Arc::new(proof);
-    let owner = Owner { user: lookup.viewer.id.clone(), credential: None, address: None };
+    let owner = ProofOwner { user: lookup.viewer.id.clone(), credential: None, address: None };
     let head = request.into_parts().0;
     proofs::serve(&source, String::new(), &head, &owner, lookup.entry.account()).await
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use cmtp_client_door::Problem;
-use cmtp_server_gateway::site::Entry;
+use cmtp_server_gateway::site::SiteEntry;
 use cmtp_server_node::own_thread::on_own_thread;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
@@ -68,7 +68,7 @@ async fn run_with_storage<T: Send + 'static>(
 
 /// Runs a short `job` that needs no archive, in its user's turn. Each user has one job in the queue at most.
 pub(super) async fn run_locally<T: Send + 'static>(
-    entry: &Entry,
+    entry: &SiteEntry,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let turn = entry.account().take_turn().await?;

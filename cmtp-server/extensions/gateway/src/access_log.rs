@@ -22,13 +22,13 @@ use hyper::body::{Frame, SizeHint};
 use uuid::Uuid;
 
 /// A request body that counts its bytes.
-struct Received {
+struct CountedRequestBody {
     body: Body,
     bytes: Arc<AtomicU64>,
 }
 
 /// A response body that counts its bytes, and writes the record when it is dropped.
-struct Sent {
+struct CountedResponseBody {
     body: Body,
     facts: Box<Facts>,
     /// The value of `content-length`, after which a server does not poll the body again.
@@ -56,7 +56,7 @@ pub(crate) fn start(request: &mut Request, from: IpAddr, is_https: bool) -> Acce
     facts.bytes = Some(0);
     if !request.body().is_end_stream() {
         let body = std::mem::take(request.body_mut());
-        *request.body_mut() = Body::new(Received { body, bytes });
+        *request.body_mut() = Body::new(CountedRequestBody { body, bytes });
     }
     AccessRecord::from(facts)
 }
@@ -112,10 +112,10 @@ pub(crate) fn finish(record: AccessRecord, response: Response) -> Response {
     let length = headers.get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
     let is_head = matches!(&facts.subject, Subject::Http { method, .. } if method == "HEAD");
     let is_over = is_head || matches!(facts.status, 101 | 204 | 304);
-    response.map(|body| Body::new(Sent { body, facts, length, is_over }))
+    response.map(|body| Body::new(CountedResponseBody { body, facts, length, is_over }))
 }
 
-impl HttpBody for Received {
+impl HttpBody for CountedRequestBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -134,7 +134,7 @@ impl HttpBody for Received {
     }
 }
 
-impl Drop for Sent {
+impl Drop for CountedResponseBody {
     fn drop(&mut self) {
         if !self.is_over && !self.body.is_end_stream() && self.length != self.facts.bytes {
             self.facts.cut = Some(ErrorWord::ClientLeft);
@@ -142,7 +142,7 @@ impl Drop for Sent {
     }
 }
 
-impl HttpBody for Sent {
+impl HttpBody for CountedResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -12,7 +12,7 @@ use crate::users::api_credential::ApiCredential;
 
 /// The place of a message. Finding one by its id alone would read the whole journal.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Link {
+pub(crate) struct ProofLink {
     pub(crate) id: [u8; 16],
     /// The number of the transparency log.
     pub(crate) log: u32,
@@ -27,7 +27,7 @@ pub(crate) struct Link {
 
 /// The user whom a link is for. Users of different APIs may have the same name.
 #[derive(Clone, Copy)]
-pub(crate) struct Holder<'a> {
+pub(crate) struct LinkHolder<'a> {
     pub(crate) api: &'a ApiName,
     pub(crate) user: &'a str,
     /// [DOR-36] The credential of an anonymous call, which only the API has checked.
@@ -44,7 +44,7 @@ pub(crate) struct LinkKeys {
     fingerprints: Vec<hmac::Key>,
 }
 
-impl Holder<'_> {
+impl LinkHolder<'_> {
     fn is_anonymous(&self) -> bool {
         self.user == DoorUser::ANONYMOUS
     }
@@ -76,7 +76,7 @@ impl LinkKeys {
     }
 
     /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal.
-    pub(crate) fn name(&self, link: Link, holder: Holder<'_>) -> Option<String> {
+    pub(crate) fn name(&self, link: ProofLink, holder: LinkHolder<'_>) -> Option<String> {
         let mut parts = Vec::with_capacity(NAME_MAX);
         for part in [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()] {
             parts.extend_from_slice(part);
@@ -95,13 +95,13 @@ impl LinkKeys {
 
     /// [DOR-24] Returns the link behind a name that was made for `holder`, and the time of the last
     /// message that it may be for.
-    pub(crate) fn read(&self, name: &str, holder: Holder<'_>) -> Option<(Link, u64)> {
+    pub(crate) fn read(&self, name: &str, holder: LinkHolder<'_>) -> Option<(ProofLink, u64)> {
         let bytes = HEXLOWER.decode(name.as_bytes()).ok()?;
         let (parts, tag) = bytes.split_last_chunk::<MAC_BYTES>()?;
         let (id, rest) = parts.split_first_chunk()?;
         let (log, rest) = rest.split_first_chunk()?;
         let (index, rest) = rest.split_first_chunk()?;
-        let link = Link {
+        let link = ProofLink {
             id: *id,
             log: u32::from_be_bytes(*log),
             index: u64::from_be_bytes(*index),
@@ -125,11 +125,11 @@ impl LinkKeys {
         };
         let (_, own) = self.fleet.as_ref().filter(|(key, _)| is_signer(key))?;
         let other = Some(u32::from_be_bytes(*node)).filter(|node| node != own);
-        Some((Link { other, token, ..link }, u64::MAX))
+        Some((ProofLink { other, token, ..link }, u64::MAX))
     }
 }
 
-fn mac(key: &hmac::Key, parts: &[u8], holder: Holder<'_>) -> hmac::Tag {
+fn mac(key: &hmac::Key, parts: &[u8], holder: LinkHolder<'_>) -> hmac::Tag {
     // Neither name has a space.
     let mut input = [parts, holder.api.as_str().as_bytes(), b" ", holder.user.as_bytes()].concat();
     if let Some(credential) = holder.credential {

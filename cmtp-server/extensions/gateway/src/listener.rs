@@ -42,7 +42,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::access_log;
 use crate::listener::certificates::{ACME, HTTP2};
-use crate::listener::frontend::{Connection, Frontend};
+use crate::listener::frontend::{ConnectionInfo, Frontend};
 use crate::listener::proxy_protocol::Header;
 use crate::users::rejections::Rejections;
 
@@ -179,7 +179,7 @@ impl Frontend {
             _ => (peer, None),
         };
         let rejections = Rejections::default();
-        let connection = Connection {
+        let connection = ConnectionInfo {
             peer,
             has_tls: tls.is_some(),
             header,

@@ -40,7 +40,7 @@ use crate::users::proof_request::PREFIX;
 /// It thus needs no table, and the public log, which has the id, does not reveal it.
 pub trait ProofSource: Debug + Send + Sync {
     /// Returns the name of the proof of a response to `owner`, if it has one.
-    fn name(&self, response: &CallResponse, owner: &Owner) -> Option<String>;
+    fn name(&self, response: &CallResponse, owner: &ProofOwner) -> Option<String>;
 
     /// Returns this store if it is the node's journal. Only the node itself sends proofs with responses.
     fn as_journal(&self) -> Option<&JournalProofs> {
@@ -57,7 +57,7 @@ pub trait ProofSource: Debug + Send + Sync {
     fn open<'a>(
         &'a self,
         name: &'a str,
-        owner: &'a Owner,
+        owner: &'a ProofOwner,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>>;
 
@@ -75,7 +75,7 @@ pub trait ProofSource: Debug + Send + Sync {
 
 /// The caller who may download a proof.
 #[derive(Clone)]
-pub struct Owner {
+pub struct ProofOwner {
     pub user: String,
     /// [DOR-36] The credential of an anonymous caller, which only the API checks.
     pub credential: Option<ApiCredential>,
@@ -91,7 +91,7 @@ pub enum Format {
     Stamp,
 }
 
-impl Owner {
+impl ProofOwner {
     /// Returns the name under which the owner's exports and inclusion proofs count.
     fn quota_name(&self) -> String {
         match self.address {
@@ -162,7 +162,7 @@ impl Proof {
 pub type Parts = BoxStream<'static, io::Result<Bytes>>;
 
 /// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
-pub(super) fn add_link(source: &dyn ProofSource, response: &mut CallResponse, owner: &Owner) {
+pub(super) fn add_link(source: &dyn ProofSource, response: &mut CallResponse, owner: &ProofOwner) {
     if let Some(Ok(link)) =
         source.name(response, owner).map(|name| HeaderValue::try_from([PREFIX, &name].concat()))
     {
@@ -179,7 +179,7 @@ pub async fn serve(
     source: &Arc<dyn ProofSource>,
     name: String,
     head: &request::Parts,
-    owner: &Owner,
+    owner: &ProofOwner,
     account: &Arc<Account>,
 ) -> Result<Response, Problem> {
     if ![Method::GET, Method::HEAD].contains(&head.method) {

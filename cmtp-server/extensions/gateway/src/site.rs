@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access_log;
 use crate::proofs::ProofSource;
-pub use crate::site::entry::Entry;
+pub use crate::site::entry::SiteEntry;
 use crate::users::api_credential::{HeaderLists, RecentUsers};
 use crate::users::cors::Cors;
-use crate::users::credentials::{Authenticator, Identity, KeySource, has_bearer, unauthorized};
-use crate::users::forwarded::Client;
+use crate::users::credentials::{Authenticator, KeySource, UserIdentity, has_bearer, unauthorized};
+use crate::users::forwarded::ClientInfo;
 use crate::users::limits::{Limiter, Plans};
 use crate::users::metadata::Resource;
 use crate::users::password::{
@@ -64,7 +64,7 @@ pub struct SiteSettings {
 
 /// The facts about a request that are not in it.
 pub struct Visit<'a> {
-    pub client: Client,
+    pub client: ClientInfo,
     pub stranger: Stranger<'a>,
     pub(super) rejections: &'a Rejections,
     pub(super) backlog: &'a Backlog,
@@ -138,7 +138,7 @@ impl Site {
         self.limiter.forget_idle();
     }
 
-    pub(super) fn cors(&self, request: &Request, client: Client) -> Cors {
+    pub(super) fn cors(&self, request: &Request, client: ClientInfo) -> Cors {
         if self.authenticator.leaves_to_api() && requested_proof(request).is_none() {
             return Cors::Unchecked;
         }
@@ -230,7 +230,7 @@ impl Site {
         &self,
         request: &mut Request,
         visit: &mut Visit<'_>,
-    ) -> Result<Identity, Problem> {
+    ) -> Result<UserIdentity, Problem> {
         visit.realm = Realm::of(request);
         let awaits_challenge = visit.realm.is_some() && waits_for_challenge(request);
         let has_inline_proof = visit.inline_proof.is_some();

@@ -25,7 +25,7 @@ use crate::listener::metrics::Metrics;
 use crate::listener::proxy_protocol::Header;
 use crate::site::{AuthState, Site, Visit};
 use crate::users::cors::Cors;
-use crate::users::forwarded::{Balancers, Client};
+use crate::users::forwarded::{Balancers, ClientInfo};
 use crate::users::limits::UserLimits;
 use crate::users::queue::Backlog;
 use crate::users::rejections::Rejections;
@@ -101,7 +101,7 @@ pub struct Frontend {
 
 /// The connection of a request.
 #[derive(Clone)]
-pub(super) struct Connection {
+pub(super) struct ConnectionInfo {
     pub(super) peer: IpAddr,
     pub(super) has_tls: bool,
     /// The PROXY header, if `peer` had to send one.
@@ -172,11 +172,11 @@ impl Frontend {
 
     pub(super) async fn respond(
         self: Arc<Self>,
-        connection: Connection,
+        connection: ConnectionInfo,
         mut request: Request,
     ) -> Response {
         let client = connection.client(request.headers_mut(), &self.sites.balancers());
-        let Connection { has_tls, header, rejections, conduct, .. } = connection;
+        let ConnectionInfo { has_tls, header, rejections, conduct, .. } = connection;
         let stranger = Stranger {
             all: &self.strangers,
             apis: &*self,
@@ -286,16 +286,16 @@ impl AllApis for Frontend {
     }
 }
 
-impl Connection {
-    fn client(&self, headers: &mut HeaderMap, balancers: &Balancers) -> Client {
+impl ConnectionInfo {
+    fn client(&self, headers: &mut HeaderMap, balancers: &Balancers) -> ClientInfo {
         match self.header {
             // A plain listener is behind a proxy that terminates TLS.
             Some(Header::Client(address)) if balancers.has(self.peer) => {
-                Client::of(address, true, headers, &[])
+                ClientInfo::of(address, true, headers, &[])
             }
             // [DOR-39] A reload may have removed the proxy since it has sent its header.
-            Some(_) => Client::of(self.peer, self.has_tls, headers, &[]),
-            None => Client::of(self.peer, self.has_tls, headers, balancers.http_proxies()),
+            Some(_) => ClientInfo::of(self.peer, self.has_tls, headers, &[]),
+            None => ClientInfo::of(self.peer, self.has_tls, headers, balancers.http_proxies()),
         }
     }
 }

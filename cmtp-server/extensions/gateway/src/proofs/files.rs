@@ -17,7 +17,7 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 use uuid::Uuid;
 
-use crate::proofs::{Owner, Proof, ProofSource, incomplete, not_yours, unreadable};
+use crate::proofs::{Proof, ProofOwner, ProofSource, incomplete, not_yours, unreadable};
 
 /// The directory of a gateway's proofs. A name is the message id, and a MAC of it and the user.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl ProofFiles {
 }
 
 impl ProofSource for ProofFiles {
-    fn name(&self, response: &CallResponse, owner: &Owner) -> Option<String> {
+    fn name(&self, response: &CallResponse, owner: &ProofOwner) -> Option<String> {
         let id = Uuid::try_parse_ascii(response.http.headers().get("cmtp-message-id")?.as_bytes());
         Some(self.name_of(id.ok()?, &owner.user))
     }
@@ -98,7 +98,7 @@ impl ProofSource for ProofFiles {
     fn open<'a>(
         &'a self,
         name: &'a str,
-        owner: &'a Owner,
+        owner: &'a ProofOwner,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>> {
         self.read(name, &owner.user, allows_partial).boxed()

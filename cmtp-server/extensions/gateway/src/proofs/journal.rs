@@ -25,10 +25,10 @@ use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
 pub use self::archived::ArchiveReader;
-use self::pieces::{Missing, Piece, Pieces, Query};
+use self::pieces::{Missing, Piece, Pieces, ProofQuery};
 use crate::in_process::{Current, InProcess, problem};
-use crate::link::{Holder, Link};
-use crate::proofs::{Format, Owner, Proof, ProofSource, incomplete, not_yours, unreadable};
+use crate::link::{LinkHolder, ProofLink};
+use crate::proofs::{Format, Proof, ProofOwner, ProofSource, incomplete, not_yours, unreadable};
 use crate::users::api_credential::ApiCredential;
 
 /// The proofs of one API's calls.
@@ -57,15 +57,15 @@ impl JournalProofs {
     async fn read(
         &self,
         name: &str,
-        Owner { user, credential, .. }: &Owner,
+        ProofOwner { user, credential, .. }: &ProofOwner,
         allows_partial: bool,
     ) -> Result<Proof, Problem> {
         let current = self.node.latest()?;
         // [TEM-9] A removed user's token is still valid.
         check_not_removed(&current.node.pipeline().iam.sessions, user).map_err(problem)?;
         // [DOR-13] The MAC is checked before anything is read.
-        let own = Holder { api: &self.api, user, credential: credential.as_ref() };
-        let anyone = Holder { user: DoorUser::ANONYMOUS, credential: None, ..own };
+        let own = LinkHolder { api: &self.api, user, credential: credential.as_ref() };
+        let anyone = LinkHolder { user: DoorUser::ANONYMOUS, credential: None, ..own };
         let found =
             [own, anyone].into_iter().find_map(|it| Some((current.links.read(name, it)?, it)));
         let ((link, until), holder) = found.ok_or_else(not_yours)?;
@@ -77,7 +77,7 @@ impl JournalProofs {
         let user = Some(holder.user.to_owned());
         Self::read_link(
             &current,
-            Query {
+            ProofQuery {
                 link,
                 until,
                 user,
@@ -101,7 +101,7 @@ impl JournalProofs {
         CallProof { proofs: self, id, begin, other, is_shown: false }
     }
 
-    async fn read_link(current: &Current, query: Query) -> Result<Proof, Problem> {
+    async fn read_link(current: &Current, query: ProofQuery) -> Result<Proof, Problem> {
         current.live.check_gives_evidence().map_err(problem)?;
         let node = Arc::clone(&current.node);
         let link = query.link;
@@ -174,15 +174,17 @@ impl ProofSource for JournalProofs {
     fn name(
         &self,
         response: &CallResponse,
-        Owner { user, credential, .. }: &Owner,
+        ProofOwner { user, credential, .. }: &ProofOwner,
     ) -> Option<String> {
         let JournalIndex(index) = response.journal_index?;
         let id = Uuid::try_parse_ascii(response.http.headers().get("cmtp-message-id")?.as_bytes());
         let id = id.ok()?.into_bytes();
         let current = self.node.latest().ok()?;
         let log = current.node.pipeline().ledger.journal.log_number();
-        let link = Link { id, log, index, other: None, token: response.link_token };
-        current.links.name(link, Holder { api: &self.api, user, credential: credential.as_ref() })
+        let link = ProofLink { id, log, index, other: None, token: response.link_token };
+        current
+            .links
+            .name(link, LinkHolder { api: &self.api, user, credential: credential.as_ref() })
     }
 
     fn fingerprint(&self, credential: &ApiCredential) -> Result<Option<String>, Problem> {
@@ -192,7 +194,7 @@ impl ProofSource for JournalProofs {
     fn open<'a>(
         &'a self,
         name: &'a str,
-        owner: &'a Owner,
+        owner: &'a ProofOwner,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>> {
         self.read(name, owner, allows_partial).boxed()
@@ -218,9 +220,9 @@ impl CallProof {
         let current = self.proofs.node.latest()?;
         let log = current.node.pipeline().ledger.journal.log_number();
         let (other, reader) = self.other.clone().unzip();
-        let query = Query {
+        let query = ProofQuery {
             reader,
-            link: Link { id: self.id, log, index: self.begin, other, token: None },
+            link: ProofLink { id: self.id, log, index: self.begin, other, token: None },
             until: u64::MAX,
             user: None,
             credentials: Vec::new(),
@@ -233,14 +235,14 @@ impl CallProof {
 }
 
 impl ProofSource for CallProof {
-    fn name(&self, _response: &CallResponse, _owner: &Owner) -> Option<String> {
+    fn name(&self, _response: &CallResponse, _owner: &ProofOwner) -> Option<String> {
         None
     }
 
     fn open<'a>(
         &'a self,
         _name: &'a str,
-        _owner: &'a Owner,
+        _owner: &'a ProofOwner,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>> {
         self.read(allows_partial).boxed()

@@ -14,12 +14,12 @@ use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
 use cmtp_server_core::telemetry::AccessRecord;
 
-use crate::proofs::{self, Owner};
+use crate::proofs::{self, ProofOwner};
 use crate::site::{Site, Visit, waits_for_challenge};
 use crate::users::api_credential::Presented;
 use crate::users::caching::{is_for_shared_caches, make_private, might_be_shared, vary_by_user};
-use crate::users::credentials::{Identity, X_API_KEY, invalidation_problem, unauthorized};
-use crate::users::forwarded::Client;
+use crate::users::credentials::{UserIdentity, X_API_KEY, invalidation_problem, unauthorized};
+use crate::users::forwarded::ClientInfo;
 use crate::users::key_headers::KeyHeader;
 use crate::users::limits::{Party, Permit, has_length};
 use crate::users::metered::{Metered, Role};
@@ -30,7 +30,7 @@ impl Site {
     pub(super) async fn call(
         &self,
         mut request: Request,
-        identity: Identity,
+        identity: UserIdentity,
         visit: &mut Visit<'_>,
     ) -> Result<CallResponse, Problem> {
         let Visit { client, is_grpc, .. } = *visit;
@@ -68,7 +68,7 @@ impl Site {
             CredentialWatch::new(self.authenticator.invalidated(identity), invalidation_problem);
         let permit = self.wait_for_permit(party, &user, size, &watch, visit).await?;
         let credential = presented.and_then(|it| it.credential);
-        let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
+        let owner = ProofOwner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
         let has_query = request.uri().query().is_some();
@@ -180,7 +180,7 @@ impl Site {
         &self,
         response: &mut CallResponse,
         method: &Method,
-        owner: &Owner,
+        owner: &ProofOwner,
         is_grpc: bool,
         has_secret: bool,
     ) {
@@ -202,7 +202,7 @@ impl Site {
         identity: Arc<DoorUser>,
         watch: CredentialWatch,
         permit: &Arc<Permit>,
-        client: Client,
+        client: ClientInfo,
         head: usize,
     ) -> User {
         let share = permit.account.share.clone();

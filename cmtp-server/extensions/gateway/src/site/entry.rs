@@ -10,14 +10,14 @@ use cmtp_codec::http::DoorUser;
 use crate::site::call::LAYERS_SIZE;
 use crate::site::{Site, Visit};
 use crate::users::credentials::invalidation_problem;
-use crate::users::forwarded::Client;
+use crate::users::forwarded::ClientInfo;
 use crate::users::limits::{Account, Party, Permit};
 use crate::users::metered::Role;
 use crate::users::queue::RequestSize;
 
 /// A request in flight.
 #[derive(Clone)]
-pub struct Entry {
+pub struct SiteEntry {
     permit: Arc<Permit>,
     watch: CredentialWatch,
 }
@@ -31,7 +31,7 @@ impl Site {
         bytes: usize,
         watch: CredentialWatch,
         visit: &Visit<'_>,
-    ) -> Result<Entry, Problem> {
+    ) -> Result<SiteEntry, Problem> {
         let head = LAYERS_SIZE + bytes;
         let size = RequestSize {
             head,
@@ -40,7 +40,10 @@ impl Site {
             counts_by_address: false,
             is_websocket: false,
         };
-        Ok(Entry { permit: self.wait_for_permit(party, user, size, &watch, visit).await?, watch })
+        Ok(SiteEntry {
+            permit: self.wait_for_permit(party, user, size, &watch, visit).await?,
+            watch,
+        })
     }
 
     /// Waits for a place among the requests of `party`, unless its credential or the listener ends first.
@@ -67,8 +70,8 @@ impl Site {
     pub async fn call_as(
         &self,
         user: DoorUser,
-        Entry { permit, watch }: &Entry,
-        client: Client,
+        SiteEntry { permit, watch }: &SiteEntry,
+        client: ClientInfo,
         request: Request,
     ) -> Result<CallResponse, Problem> {
         let user = Self::user(Arc::new(user), watch.clone(), permit, client, LAYERS_SIZE);
@@ -81,7 +84,7 @@ impl Site {
     }
 }
 
-impl Entry {
+impl SiteEntry {
     pub fn account(&self) -> &Arc<Account> {
         &self.permit.account
     }

@@ -69,7 +69,7 @@ struct KnownKey {
 /// A token that has been verified.
 #[derive(Clone, Debug)]
 struct KnownToken {
-    identity: Identity,
+    identity: UserIdentity,
     /// The second at which it must be verified again.
     until: u64,
     /// The number of fetches of key sets before it was verified.
@@ -97,7 +97,7 @@ impl Default for Authenticator {
 
 /// An authenticated user, and the credential that their request depends on.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub struct UserIdentity {
     pub user: Arc<DoorUser>,
     credential: Credential,
 }
@@ -120,7 +120,7 @@ enum Credential {
     },
 }
 
-impl Identity {
+impl UserIdentity {
     /// Returns the ID of the API key, if that is the credential.
     pub fn key_id(&self) -> Option<&str> {
         match &self.credential {
@@ -196,11 +196,11 @@ impl Authenticator {
 
     /// [DOR-32] Returns the user of a request whose credentials the API checks, unless it has an API key
     /// of the node.
-    pub(crate) fn unchecked(request: &Request, stranger: Stranger<'_>) -> Option<Identity> {
+    pub(crate) fn unchecked(request: &Request, stranger: Stranger<'_>) -> Option<UserIdentity> {
         static USER: LazyLock<Arc<DoorUser>> =
             LazyLock::new(|| Attribution::unchecked_user().into());
         check_no_known_key(request, stranger).ok()?;
-        Some(Identity { user: Arc::clone(&USER), credential: Credential::Unchecked })
+        Some(UserIdentity { user: Arc::clone(&USER), credential: Credential::Unchecked })
     }
 
     /// Returns the reason that all API keys are rejected, if there is one.
@@ -225,7 +225,7 @@ impl Authenticator {
         has_inline_proof: bool,
         stranger: Stranger<'_>,
         record: &mut AccessRecord,
-    ) -> Result<Identity, Problem> {
+    ) -> Result<UserIdentity, Problem> {
         self.reload_keys();
         let mut keys = take_keys(request.headers_mut());
         // An unknown key may be the API's own. Taking it helps only to explain a 401.
@@ -247,7 +247,7 @@ impl Authenticator {
                 None => self.anonymous(NO_CREDENTIALS),
             },
         };
-        if let Ok(Identity { credential: Credential::None, .. }) = &identity {
+        if let Ok(UserIdentity { credential: Credential::None, .. }) = &identity {
             check_no_token(headers, &self.issuers.borrow())?;
         }
         check_no_known_key(request, stranger).and(identity)
@@ -280,7 +280,10 @@ impl Authenticator {
     }
 
     /// Returns a future that ends once the credential of `identity` is no longer valid.
-    pub fn invalidated(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
+    pub fn invalidated(
+        &self,
+        identity: UserIdentity,
+    ) -> impl Future<Output = &'static str> + use<> {
         let mut keys = self.keys.subscribe();
         let mut current = self.issuers.subscribe();
         let mut allows_anonymous = self.allows_anonymous.subscribe();
@@ -372,7 +375,7 @@ impl Authenticator {
         }
     }
 
-    pub fn key(&self, key: &[u8]) -> Result<Identity, Problem> {
+    pub fn key(&self, key: &[u8]) -> Result<UserIdentity, Problem> {
         let malformed =
             || unknown_key(format!("{UNKNOWN_KEY}, which is malformed; send the whole key"));
         let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(malformed)?;
@@ -393,10 +396,14 @@ impl Authenticator {
             ))
             .with_word(ErrorWord::KeyExpired));
         }
-        Ok(Identity { user, credential: Credential::Key { hash, expires, since } })
+        Ok(UserIdentity { user, credential: Credential::Key { hash, expires, since } })
     }
 
-    pub async fn token(&self, token: &str, stranger: Stranger<'_>) -> Result<Identity, Problem> {
+    pub async fn token(
+        &self,
+        token: &str,
+        stranger: Stranger<'_>,
+    ) -> Result<UserIdentity, Problem> {
         let digest = Digest::of(token.as_bytes());
         let now = clock::now_seconds;
         let issuers = Arc::clone(&self.issuers.borrow());
@@ -445,7 +452,7 @@ impl Authenticator {
                 }
                 let Bearer { expires, is_for_console, .. } = bearer;
                 let credential = Credential::Token { expires, issuers, is_for_console };
-                let identity = Identity { user: Arc::new(bearer.user), credential };
+                let identity = UserIdentity { user: Arc::new(bearer.user), credential };
                 let until = bearer.expires.min(now + CACHE_SECONDS);
                 self.tokens
                     .insert(digest, KnownToken { identity: identity.clone(), until, fetches });
@@ -461,12 +468,12 @@ impl Authenticator {
         }
     }
 
-    fn anonymous(&self, otherwise: &str) -> Result<Identity, Problem> {
+    fn anonymous(&self, otherwise: &str) -> Result<UserIdentity, Problem> {
         if !self.allows_anonymous() {
             return Err(unauthorized(otherwise));
         }
         let user = Arc::new(DoorUser::with_id(DoorUser::ANONYMOUS.to_owned()));
-        Ok(Identity { user, credential: Credential::None })
+        Ok(UserIdentity { user, credential: Credential::None })
     }
 }
 

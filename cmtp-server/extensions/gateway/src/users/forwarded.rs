@@ -35,14 +35,14 @@ impl Balancers {
 
 /// The HTTP client of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct ClientInfo {
     pub ip: IpAddr,
     /// The address that limits count by. For IPv6 it is the /64.
     pub(crate) address: IpAddr,
     pub(crate) is_https: bool,
 }
 
-impl Client {
+impl ClientInfo {
     /// Determines the client of a request from `peer`, and removes a trusted proxy's headers.
     pub(crate) fn of(
         peer: IpAddr,
@@ -113,7 +113,7 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(FOR, header.as_bytes().try_into().unwrap());
-            let found = Client::of(peer.parse().unwrap(), false, &mut headers, &proxies);
+            let found = ClientInfo::of(peer.parse().unwrap(), false, &mut headers, &proxies);
             assert_eq!(found.address.to_string(), client, "{header}");
         }
     }

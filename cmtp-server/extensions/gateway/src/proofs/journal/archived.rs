@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::link::Link;
-use crate::proofs::journal::pieces::{Missing, Pieces, Query, Source};
+use crate::link::ProofLink;
+use crate::proofs::journal::pieces::{Missing, Pieces, ProofQuery, Source};
 
 /// The objects of one archive that have been read. The proofs in one download can share them.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct ArchivedRecords {
 /// A search for the entries of one message.
 struct Search {
     records: ArchivedRecords,
-    link: Link,
+    link: ProofLink,
     /// The message's first entry, once it is known.
     begin: Option<u64>,
     /// Whether the linked entry was found with its key.
@@ -59,7 +59,11 @@ enum EndOf {
 }
 
 /// Opens the message of node `number`, and waits for its upload if need be.
-pub(super) async fn open(fleet: &Membership, number: u32, query: Query) -> Result<Pieces, Missing> {
+pub(super) async fn open(
+    fleet: &Membership,
+    number: u32,
+    query: ProofQuery,
+) -> Result<Pieces, Missing> {
     let deadline = Instant::now() + UPLOAD_WAIT;
     // The link's MAC shows that the node exists, so this one has yet to read the newest roster.
     let listed = loop {

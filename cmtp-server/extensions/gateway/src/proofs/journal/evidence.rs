@@ -13,7 +13,7 @@ use cmtp_codec::fleet::Pin;
 use cmtp_server_core::access::rule::check_not_removed;
 
 use crate::in_process::problem;
-use crate::proofs::Owner;
+use crate::proofs::ProofOwner;
 use crate::proofs::journal::JournalProofs;
 use crate::users::limits::Account;
 
@@ -56,7 +56,7 @@ impl JournalProofs {
     pub(crate) async fn evidence(
         &self,
         request: Request,
-        owner: &Owner,
+        owner: &ProofOwner,
         account: &Account,
     ) -> Result<Response, Problem> {
         if request.method() != Method::POST {

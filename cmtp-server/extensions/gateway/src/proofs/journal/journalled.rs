@@ -10,8 +10,8 @@ use cmtp_server_core::pipeline::Pipeline;
 use cmtp_server_store::journal::{Journal, unfinished};
 use cmtp_spec::EntryType;
 
-use crate::link::Link;
-use crate::proofs::journal::pieces::{Missing, Pieces, Query, Source};
+use crate::link::ProofLink;
+use crate::proofs::journal::pieces::{Missing, Pieces, ProofQuery, Source};
 
 /// A reader of one message's entries.
 pub(super) struct JournalRecords {
@@ -27,9 +27,9 @@ pub(super) struct JournalRecords {
     pub(super) searched: u64,
 }
 
-pub(super) fn open(pipeline: &Pipeline, query: &Query) -> Result<Pieces, Missing> {
+pub(super) fn open(pipeline: &Pipeline, query: &ProofQuery) -> Result<Pieces, Missing> {
     let journal = &pipeline.ledger.journal;
-    let Link { id, index, .. } = query.link;
+    let ProofLink { id, index, .. } = query.link;
     if index >= journal.entries() {
         return Err(Missing::Lost);
     }

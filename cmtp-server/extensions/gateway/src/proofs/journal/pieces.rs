@@ -11,13 +11,13 @@ use cmtp_codec::{KeyList, Receipt, Seal, Verified, Verifier};
 use cmtp_server_store::journal::is_pruned;
 use cmtp_spec::{EntryType, KeyUse};
 
-use crate::link::Link;
+use crate::link::ProofLink;
 use crate::proofs::journal::archived::{ArchiveReader, ArchivedRecords};
 use crate::proofs::journal::journalled::JournalRecords;
 
 /// A request for a proof, whose MAC is valid.
-pub(super) struct Query {
-    pub(super) link: Link,
+pub(super) struct ProofQuery {
+    pub(super) link: ProofLink,
     /// The time of the last message that the MAC's key is valid for.
     pub(super) until: u64,
     /// The user that the message must be of. It is `None` if the console has checked that.
@@ -84,7 +84,7 @@ impl Pieces {
     pub(super) fn new(
         source: Source,
         keys: Verified<KeyList>,
-        query: &Query,
+        query: &ProofQuery,
         is_open: bool,
     ) -> Self {
         let keys = Arc::new(keys);
