@@ -203,12 +203,6 @@ impl Policies {
         self.evaluator.is_some()
     }
 
-    /// The former name of [`Self::is_enabled`].
-    #[deprecated(note = "use `is_enabled`")]
-    pub const fn are_asked(&self) -> bool {
-        self.is_enabled()
-    }
-
     /// Evaluates the policies for a request.
     pub fn decide(&self, question: &Question<'_>) -> Decision {
         // [POL-1] Policies apply to each target that the scope covers, [POL-2] except for the log
