@@ -52,7 +52,7 @@ add_program() {
 licences() {
     local crate version licence file first registry="${CARGO_HOME:-$HOME/.cargo}/registry/src"
     mkdir "$work/texts"
-    cargo tree --locked "$@" --edges normal --prefix none --no-dedupe --format '{p} ({l})' |
+    cargo tree --locked "$@" --edges normal --prefix none --format '{p} ({l})' | sed 's/ (\*)$//' |
         grep -vE '^(cmtp-|$)' | LC_ALL=C sort -u |
         while read -r crate version licence; do
             printf '\n== %s %s %s\n' "$crate" "${version#v}" "${licence#(proc-macro) }"

@@ -15,10 +15,8 @@ use serde_json::Value;
 #[test]
 fn the_install_command_builds_shared_dependencies_once() {
     for (feature, is_full) in [("install", false), ("full", true)] {
-        let tree = format!(
-            "cargo tree --locked --package $0 --features {feature} --edges no-dev --prefix none --no-dedupe --format '{{p}} {{f}}'"
-        );
-        let [client, server] = ["cmtp-client", "cmtp-server"].map(|package| bash(&tree, package));
+        let [client, server] = ["cmtp-client", "cmtp-server"]
+            .map(|it| tree(&format!("--package {it} --features {feature} --edges no-dev")));
         for optional in ["\nopentelemetry ", "\nwasmtime "] {
             assert_eq!(server.contains(optional), is_full, "{feature}: {optional}");
         }
@@ -30,8 +28,7 @@ fn the_install_command_builds_shared_dependencies_once() {
 
 #[test]
 fn cargo_test_builds_no_wasmtime_and_no_dependency_twice() {
-    let tree = "cargo tree --locked $0 --prefix none --no-dedupe --format '{p} {f}'";
-    let [run, test, workspace] = ["--edges=no-dev", "", "--workspace"].map(|it| bash(tree, it));
+    let [run, test, workspace] = ["--edges=no-dev", "", "--workspace"].map(tree);
     assert!(!test.contains("\nwasmtime "));
     let only_in = |first: &str, second: &str| {
         let second: HashSet<_> = second.lines().collect();
@@ -127,6 +124,11 @@ fn each_row_for_changed_paths_names_files_and_tests_that_exist() {
         };
         assert!(is_known, "{word}");
     }
+}
+
+/// Returns a line for each package with its features. With `--no-dedupe`, Cargo would take minutes.
+fn tree(options: &str) -> String {
+    bash("cargo tree --locked $0 --prefix none --format '{p} {f}'", options).replace(" (*)", "")
 }
 
 /// Runs a script in the root of the checkout, with `argument` as `$0`.
