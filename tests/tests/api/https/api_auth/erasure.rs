@@ -126,16 +126,24 @@ fn an_erasure_takes_the_calls_that_end_while_it_makes_its_plan() {
     (0..10).for_each(|_| call("/early", 200_000));
     let mut erase = Command::new(binary("cmtpd"));
     erase.args(["erase", "--forget", "--yes", "--user", "api/acme", "--writes", "--data"]);
-    let mut erase = erase.arg(public.scene.node.data()).stdout(Stdio::null()).spawn().unwrap();
+    erase.arg(public.scene.node.data()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut count = 0;
-    while erase.try_wait().unwrap().is_none() {
-        call(&format!("/{count}"), 1);
-        count += 1;
-    }
+    let notes = loop {
+        let mut running = erase.spawn().unwrap();
+        while running.try_wait().unwrap().is_none() {
+            call(&format!("/{count}"), 1);
+            count += 1;
+        }
+        let notes = running.wait_with_output().unwrap().err();
+        // [DOR-38] If one call lasts for a whole plan, the command erases nothing and must be repeated.
+        if !notes.contains("has no response yet, so nothing was erased") {
+            break notes;
+        }
+    };
     // Only the calls after its last selection are left.
     let left = Vec::from_iter(public.users().into_iter().map(|(path, _)| path));
     let last = Vec::from_iter((count - left.len().min(count)..count).map(|it| format!("/{it}")));
-    assert_eq!(left, last, "{count} calls");
+    assert_eq!(left, last, "{count} calls: {notes}");
 }
 
 #[test]
