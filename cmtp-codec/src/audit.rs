@@ -98,6 +98,8 @@ pub struct Auditor {
     next: u64,
     last_time: u64,
     base: Arc<Base>,
+    /// The number of kept entries that the log has no tile for.
+    uncompared: u64,
     tree: TreeCheck,
     messages: Messages,
     erased: Erased,
@@ -138,6 +140,7 @@ impl Auditor {
             next: 0,
             last_time: 0,
             base: Arc::default(),
+            uncompared: 0,
             tree: TreeCheck::default(),
             messages: Messages::default(),
             erased: Erased::default(),
@@ -409,7 +412,7 @@ impl Auditor {
         }
         self.findings.extend(self.receipts.finish(end, &mut self.summary));
         self.count_gaps(now);
-        self.summary.unattested = self.unattested(self.summary.period.start);
+        self.summary.unattested = self.unattested(self.summary.period);
         let is_destroyed =
             |index, seal: &Digest| self.base.is_pruned(index) || self.erased.has(index, seal);
         self.summary.destroyed_calls = self.receipts.destroyed(is_destroyed);

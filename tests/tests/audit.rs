@@ -3,6 +3,7 @@
 mod arguments;
 mod claims;
 mod gaps;
+mod kept;
 mod search;
 mod theft;
 

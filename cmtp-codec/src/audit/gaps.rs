@@ -190,6 +190,11 @@ impl Gaps {
         self.removed = self.removed.max(self.timeline.time_of(index));
     }
 
+    /// [AUD-38] Lets the period be the whole journal, unless the user has named one.
+    pub(crate) fn distrust_retention(&mut self) {
+        self.timeline.add_retention(None);
+    }
+
     fn kind(&self, index: u64) -> GapKind {
         if self.destroyed.contains(index) {
             match self.expired.contains(index) {

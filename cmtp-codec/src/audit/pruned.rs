@@ -22,6 +22,8 @@ pub struct Pruned {
     pub kept: u64,
     /// Whether all stored checkpoints are too old to be compared with the log.
     pub has_lost_checkpoints: bool,
+    /// Whether the thief of a key could have changed the entries that remain. They then set no period.
+    pub may_be_forged: bool,
 }
 
 impl Auditor {
@@ -34,13 +36,17 @@ impl Auditor {
             time: u64::MAX,
             kept: base.position(base.index),
             has_lost_checkpoints: self.tree.knows_only_heads_before(tree.size()),
+            may_be_forged: false,
         });
+        self.uncompared = base.position(tree.size());
         if (1..base.index).contains(&self.tree.size()) {
             let what = What::Checkpoint("it is older than the journal's base".to_owned());
             self.findings.push(Finding::of_log(what));
         }
+        self.tree.expect_edge(&base.edge);
         self.tree.begin_with(tree, &mut self.findings);
         self.base = base;
+        self.distrust_kept();
     }
 
     /// Returns the base, which is the default one for a complete journal.

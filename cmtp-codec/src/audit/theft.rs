@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use cmtp_spec::{EntryType, JournalMode, KeyUse, SECOND, limits};
 
-use crate::audit::{Auditor, TreeHead};
+use crate::audit::{Auditor, Period, TreeHead};
 use crate::hash::Digest;
 use crate::journal::Commit;
 use crate::key::PublicKey;
@@ -93,10 +93,27 @@ impl Auditor {
                 self.signers.stolen.insert(listed.key);
             }
         }
+        self.distrust_kept();
     }
 
-    /// Returns the unattested entries that may have replaced calls from `start` on, oldest first.
-    pub(super) fn unattested(&self, start: u64) -> Vec<Unattested> {
+    /// [AUD-38] Stops trusting the kept entries, if a thief could have replaced them or left some out.
+    pub(super) fn distrust_kept(&mut self) {
+        let is_replaceable = self.uncompared > 0 && !self.signers.stolen.is_empty();
+        let may_be_forged = is_replaceable || self.is_base_stolen();
+        if let Some(pruned) = self.summary.pruned.as_mut().filter(|_| may_be_forged) {
+            pruned.may_be_forged = true;
+            self.gaps.distrust_retention();
+        }
+    }
+
+    fn is_base_stolen(&self) -> bool {
+        self.base.signed_by.is_some_and(|(_, key)| self.signers.stolen.contains(&key))
+    }
+
+    /// Returns the unattested entries that may have replaced calls of `period`, or shortened it. The oldest are first.
+    pub(super) fn unattested(&self, period: Period) -> Vec<Unattested> {
+        // The base's signature covers the tree only up to its edge. A stolen base has a run of its own.
+        let first = if self.is_base_stolen() { self.base.index } else { self.base.edge.size() };
         let marked = self.tree.marked();
         let rotated_by = marked.not_after.saturating_add(limits::KEYS_OVERLAP * SECOND);
         let mut found = Vec::new();
@@ -104,17 +121,21 @@ impl Auditor {
         // A thief chooses the times of its commits, so only the next one by another key dates them.
         let mut next: Option<Anchor> = None;
         for run in self.signers.runs.iter().rev() {
-            let entries = run.first.max(marked.size).max(self.base.index)..end;
+            let entries = run.first.max(marked.size).max(first)..end;
             end = run.first;
             if !self.signers.is_stolen(run) {
                 next = run.anchor.or(next);
-            } else if !entries.is_empty() && next.is_none_or(|it| it.time >= start) {
-                let is_in_rotation = next.is_some_and(|it| it.has_list && it.time <= rotated_by);
+                continue;
+            }
+            let is_in_period = next.is_none_or(|it| it.time >= period.start);
+            let is_in_rotation = next.is_some_and(|it| it.has_list && it.time <= rotated_by);
+            let may_hide_retention = period.retention.is_some() && !is_in_rotation;
+            if !entries.is_empty() && (is_in_period || may_hide_retention) {
                 found.push(Unattested { entries, is_in_rotation });
             }
         }
         // [PRU-1] A thief could call any entries pruned, and backdate those that it keeps.
-        if self.base.signed_by.is_some_and(|(_, key)| self.signers.stolen.contains(&key)) {
+        if self.is_base_stolen() {
             found.push(Unattested { entries: 0..self.base.index, is_in_rotation: false });
         }
         found.reverse();

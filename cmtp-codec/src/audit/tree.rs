@@ -28,6 +28,8 @@ pub(crate) struct TreeCheck {
     known: Vec<KnownHead>,
     marks: Vec<MarkedHead>,
     marked: Marked,
+    /// The tree at the edge of the journal's base.
+    edge: Option<TreeHead>,
     entries: Levels,
     /// The latest leaves. A data directory names a mark only after the entries that it covers.
     recent: VecDeque<Digest>,
@@ -119,6 +121,11 @@ impl TreeCheck {
         let earlier = self.known.iter().filter(|it| it.number < self.number);
         let size = earlier.map(|it| it.head.size).max()?;
         (size > self.size().max(self.leaves())).then_some((self.number, size))
+    }
+
+    /// Sets the tree that a base has signed.
+    pub(crate) fn expect_edge(&mut self, edge: &Levels) {
+        self.edge = Some(TreeHead { size: edge.size(), root: edge.root() });
     }
 
     /// Starts with the leaves of `tree`, whose number is a multiple of [`Tile::FULL`].
@@ -311,6 +318,10 @@ impl TreeCheck {
                 Some(preamble) => preamble.conflicts.push((known.number, size)),
                 None => findings.push(Finding::of_log(What::OtherRoot { size, by: RootOf::Kept })),
             }
+        }
+        // [AUD-38] The thief of the log key can make other tiles, but no other base.
+        if self.edge.is_some_and(|edge| differs(&edge)) {
+            findings.push(Finding::of_log(What::Files("its base belongs to another log")));
         }
         for mark in &mut self.marks {
             mark.differs |= differs(&mark.head);

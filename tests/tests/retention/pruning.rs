@@ -103,10 +103,14 @@ impl Scene {
 
     /// Checks the stopped node's journal like [`Scene::is_sound`], as a new auditor.
     fn is_sound_lately(&mut self) {
+        self.is_sound_lately_with(&[]);
+    }
+
+    fn is_sound_lately_with(&mut self, more: &[&str]) {
         self.stop();
         // The caller's checkpoints may be older than `log-age`.
         self.home = Home::new();
-        let audit = self.audit(self.node.data(), &["--policies", "journal"]);
+        let audit = self.audit(self.node.data(), &[&["--policies", "journal"], more].concat());
         assert_eq!(audit["verdict"], "sound", "{audit}");
         assert_eq!(audit["pruned"]["index"], self.base().index);
         self.cmtpd("journal check");
@@ -380,7 +384,12 @@ async fn a_backup_restores_with_the_old_hashes() {
     let has_first_tile =
         || fs::read_dir(&logs).unwrap().any(|it| it.unwrap().path().join("tile/0/000").exists());
     until("no log has the old hashes", async || !has_first_tile()).await;
-    scene.is_sound_lately();
+    scene.home = Home::new();
+    scene.at(24 * 4);
+    assert_eq!(scene.says("get ~0x001:color"), "red");
+    scene.is_sound_lately_with(&["--since", "2h"]);
+    // [AUD-38] Only the stolen key attests the retention now.
+    assert_eq!(scene.audit(scene.node.data(), &[])["reasons"][0], "stolen-key");
 }
 
 #[tokio::test]

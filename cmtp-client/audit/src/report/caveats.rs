@@ -39,6 +39,7 @@ impl AuditReport {
         let mut all = Vec::from_iter(self.trust());
         all.extend(self.theft());
         all.extend(summary.unattested.iter().map(|it| self.unattested(it)));
+        all.extend(self.kept());
         all.extend(self.fleet_state());
         all.extend(self.end());
         all.extend(self.log());
@@ -92,6 +93,18 @@ impl AuditReport {
             self.acceptance(is_open),
         );
         Caveat::new(&text).decides("stolen-key", is_open)
+    }
+
+    /// [AUD-38]
+    fn kept(&self) -> Option<Caveat> {
+        let Pruned { index, time, .. } = self.summary.pruned.filter(|it| it.may_be_forged)?;
+        let is_in_period = time >= self.summary.period.start;
+        let advice = if is_in_period { "; pass the agreed period with --since" } else { "" };
+        let text = format!(
+            "not checked: the settings, policies and values from before entry {index}, because the \
+             thief of a key could have changed them{advice}"
+        );
+        Some(Caveat::new(&text).decides("stolen-key", is_in_period))
     }
 
     /// [FLT-9] [AUD-23]

@@ -172,7 +172,9 @@ impl Operator {
             result = self.compare(folder.path());
         }
         assert_eq!(result["counts"]["findings"], 0, "{result:#}");
-        assert!(deed != Deed::Wait || result["verdict"] == "sound", "{result:#}");
+        // [AUD-38] After a theft, a log without its old hashes needs `--since`.
+        let needs_since = self.scene.base().log_start > 0 && result["reasons"][0] == "stolen-key";
+        assert!(deed != Deed::Wait || needs_since || result["verdict"] == "sound", "{result:#}");
         if deed == Deed::Delete {
             let mut all: Vec<PathBuf> =
                 files(folder.path(), &["wal", "entries", "records", "keys"]);
