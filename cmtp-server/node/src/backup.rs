@@ -27,7 +27,9 @@ use cmtp_server_core::config::{
     CLUSTER, ConsoleSettings, DOORS, INDEX, JOURNAL, LOG, MINED, PEERS, SUMMARIES,
 };
 use cmtp_server_store::clock::now;
-use cmtp_server_store::journal::{JournalOpenError, SignatureCheck, Survey, base, is_in_use};
+use cmtp_server_store::journal::{
+    JournalOpenError, SignatureCheck, Survey, base, damage_error, is_in_use,
+};
 use cmtp_server_store::log::{KEPT_CHECKPOINTS, LogError, newest_checkpoint};
 use cmtp_server_store::node_keys::{NodeKeys, NodeKeysError};
 
@@ -198,7 +200,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         let mut signatures = SignatureCheck::new(keys, newest.unwrap_or(0));
         let survey = Survey::read(&journal, node, Some(&mut signatures))?;
         Err(match survey.damaged.into_iter().next() {
-            Some(damage) => JournalOpenError::of_damage(&data.join(JOURNAL), damage).into(),
+            Some(damage) => damage_error(&data.join(JOURNAL), damage).into(),
             None => error,
         })
     })?;

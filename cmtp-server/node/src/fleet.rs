@@ -20,7 +20,7 @@ use cmtp_client_audit::archive::{Archive, NodeArchive};
 use cmtp_codec::fleet::{Certificate, Pin, Roster, RosterNode};
 use cmtp_codec::{Digest, PublicKey, Verified};
 use cmtp_server_core::config::{Config, ConfigError, FleetSettings};
-use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::node_keys::{NodeKeys, fleet_link_secret};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -176,7 +176,7 @@ impl Node {
     }
 
     pub(super) fn is_certified(&self) -> bool {
-        self.pipeline.iam.keys.get().fleet_link_secret().is_some()
+        fleet_link_secret(&self.pipeline.iam.keys.get()).is_some()
     }
 }
 

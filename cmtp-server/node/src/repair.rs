@@ -19,7 +19,7 @@ use cmtp_journal::{Cause, DamagedFile, Gap, Item, KeySource, Reader, Remains, St
 use cmtp_server_core::config::{JOURNAL, LOG};
 use cmtp_server_store::journal::base::{read_own, restore, write_kept};
 use cmtp_server_store::journal::{
-    EntryBytes, JournalOpenError, SignatureCheck, Survey, extend, lock,
+    EntryBytes, JournalOpenError, SignatureCheck, Survey, extend, lock, read_error,
 };
 use cmtp_server_store::log::{LogDir, LogError, newest_checkpoint};
 use cmtp_server_store::node_keys::NodeKeys;
@@ -54,7 +54,7 @@ pub fn repair_journal(
         names.push(base::NAME.to_owned());
     }
     let mut repair = Repair {
-        base: base::read(&dir).map_err(JournalOpenError::from)?.base,
+        base: base::read(&dir).map_err(read_error)?.base,
         dir,
         node: keys.public(),
         log: LogDir::new(data.join(LOG).join(log.to_string())),
@@ -168,10 +168,10 @@ impl Repair {
             None => BTreeMap::new(),
         };
         let mut reader = Reader::new(&self.dir, self.node, KeySource::Segment);
-        reader.seek(file.entries.start).map_err(JournalOpenError::from)?;
+        reader.seek(file.entries.start).map_err(read_error)?;
         let mut commits = Vec::new();
         let mut has_changed = false;
-        while let Step::Item(item) = reader.read().map_err(JournalOpenError::from)? {
+        while let Step::Item(item) = reader.read().map_err(read_error)? {
             let gap = match item {
                 Item::Commit(commit) if self.signatures.is_signed(&commit) => {
                     commits.push(commit);

@@ -63,7 +63,7 @@ pub use crate::cluster::raft::saved_mark;
 pub use crate::cluster::roster::MemberId;
 pub use crate::cluster::roster::Peer;
 pub use crate::cluster::salvage::Salvage;
-pub use crate::cluster::status::CONFIRM_TIMEOUT;
+pub use crate::cluster::status::{CONFIRM_TIMEOUT, member_warning};
 pub use crate::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
 pub use crate::cluster::succession::BetterLeader;
 

@@ -93,7 +93,7 @@ pub use crate::journal::lock::is_in_use;
 pub use crate::journal::lock::lock;
 use crate::journal::messages::{KeyChange, PendingRecord, Submission};
 pub use crate::journal::metrics::JournalMetrics;
-pub use crate::journal::open::{JournalOpenError, REPAIR_ADVICE};
+pub use crate::journal::open::{JournalOpenError, REPAIR_ADVICE, damage_error, read_error};
 pub use crate::journal::proposer::Proposed;
 pub use crate::journal::proposer::take_commit;
 pub use crate::journal::recovery::RecoveredJournal;

@@ -27,13 +27,15 @@ use cmtp_codec::{
 use cmtp_spec::KeyUse;
 
 pub use crate::node_keys::current::CurrentKeys;
-pub use crate::node_keys::encrypted::Encrypted;
 pub use crate::node_keys::encrypted::decrypt;
 pub use crate::node_keys::encrypted::encrypt;
+pub use crate::node_keys::encrypted::{Encrypted, open_box};
 pub use crate::node_keys::error::{NodeKeysError, RootKeyError, RotateError};
-pub use crate::node_keys::http::HttpKey;
+pub use crate::node_keys::fleet::{fleet_link_secret, join_fleet};
+pub use crate::node_keys::http::{HttpKey, HttpSigner};
+pub use crate::node_keys::https::{link_secret, link_secrets, listener_identity};
 use crate::node_keys::online::OnlineKeys;
-pub use crate::node_keys::online::RotationTime;
+pub use crate::node_keys::online::{RotationTime, add_checksum};
 pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
 pub use crate::node_keys::rotate::Succession;

@@ -7,7 +7,7 @@ use std::io;
 
 use cmtp_codec::PolicyFiles;
 use cmtp_policy::{Decision, Policies, PolicyError, derived};
-use cmtp_server_store::node_keys::{NodeKeys, NodeKeysError};
+use cmtp_server_store::node_keys::{NodeKeys, NodeKeysError, listener_identity};
 
 use crate::config::Config;
 
@@ -22,7 +22,7 @@ impl ListenerPolicy {
         if config.listener_apis().next().is_none() {
             return Ok(Self::default());
         }
-        let did = keys.listener_identity()?.did();
+        let did = listener_identity(keys)?.did();
         let permits = config.listener_apis().map(|api| derived::listener(api, did));
         Ok(Self(permits.fold(Self::of_users(config).0, |all, permit| all + &permit)))
     }

@@ -12,6 +12,7 @@ use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Auth, Digest, Layer, Salt};
 use cmtp_policy::User;
 use cmtp_server_store::clock::{self, Micros};
+use cmtp_server_store::node_keys::listener_identity;
 use cmtp_server_store::quota::Payer;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::networks::address_key;
@@ -65,7 +66,7 @@ impl Session {
     pub fn open(pipeline: &Pipeline, users: &Users) -> Result<Self, String> {
         let keys = &*pipeline.iam.keys.get();
         let text = |error: &dyn ToString| error.to_string();
-        let identity = keys.listener_identity().map_err(|it| text(&it))?;
+        let identity = listener_identity(keys).map_err(|it| text(&it))?;
         // The scope can be wide: the listener sends only requests for an API, and the policies authorize each.
         let scope =
             ScopeTexts { read: vec![SERVICES.to_owned()], write: vec![SERVICES.to_owned()] };

@@ -5,7 +5,7 @@ use aws_lc_rs::hmac;
 use cmtp_client_door::LinkToken;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::node_keys::{NodeKeys, fleet_link_secret, link_secrets};
 use data_encoding::HEXLOWER;
 
 use crate::users::api_credential::ApiCredential;
@@ -54,8 +54,8 @@ impl LinkKeys {
     pub(crate) fn new(keys: &NodeKeys) -> Self {
         let key = |secret: [u8; 32]| hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let number = Certificate::of(keys.list()).map(|certificate| certificate.number);
-        let own: Vec<_> = keys.link_secrets().map(|(secret, until)| (key(secret), until)).collect();
-        let fleet = keys.fleet_link_secret().map(key).zip(number);
+        let own: Vec<_> = link_secrets(keys).map(|(secret, until)| (key(secret), until)).collect();
+        let fleet = fleet_link_secret(keys).map(key).zip(number);
         let all = fleet.iter().map(|it| &it.0).chain(own.iter().map(|it| &it.0));
         let derive =
             |key| hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(key, FINGERPRINTS).as_ref());

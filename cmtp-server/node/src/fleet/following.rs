@@ -12,7 +12,7 @@ use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Verified};
 use cmtp_server_core::config::Config;
 use cmtp_server_store::log::{SignedTree, TransparencyLog};
-use cmtp_server_store::node_keys::{NodeKeys, RootKey};
+use cmtp_server_store::node_keys::{RootKey, join_fleet};
 
 use crate::Node;
 use crate::fleet::known_roster::{KnownRoster, RosterFile};
@@ -51,7 +51,7 @@ impl Node {
             // [FLT-22] After a loss, the roster may give the node another number.
             Some(listed) if is_new || certificate.as_ref() != Some(&listed.certificate) => {
                 let root = RootKey::in_data(&volume.data).map_err(io::Error::other)?;
-                NodeKeys::join_fleet(&volume.data, &root, &listed.certificate, own.link_secret()?)
+                join_fleet(&volume.data, &root, &listed.certificate, own.link_secret()?)
                     .map_err(io::Error::other)?;
                 tracing::info!(
                     number = listed.certificate.number,

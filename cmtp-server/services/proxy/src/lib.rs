@@ -64,7 +64,7 @@ use cmtp_server_core::upstream::caller::ascii;
 use cmtp_server_core::upstream::external::check_no_token;
 use cmtp_server_core::upstream::fields::{bad, literal};
 use cmtp_server_core::upstream::headers::HeaderFilter;
-use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::node_keys::{HttpSigner, NodeKeys};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{BusAuth, binding};
 use hyper::Method;
@@ -215,7 +215,7 @@ impl HttpService {
             Signer::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), node)
         };
         let signer = match secrets.secret {
-            None if route.signs => Some(Signer::Key(keys.http_key()?)),
+            None if route.signs => Some(Signer::Key(HttpSigner::of(keys)?)),
             secret => secret.map(by_secret),
         };
         let name = ascii(&route.target.to_string()).into_owned();

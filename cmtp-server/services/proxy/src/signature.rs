@@ -6,7 +6,7 @@ use std::ops::Range;
 use aws_lc_rs::hmac;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server_store::clock::Micros;
-use cmtp_server_store::node_keys::HttpKey;
+use cmtp_server_store::node_keys::HttpSigner;
 use data_encoding::BASE64;
 use hyper::header::{HeaderMap, HeaderValue};
 
@@ -17,7 +17,7 @@ pub(super) enum Signer {
     /// A secret shared with the service, and the node's root key as the key id.
     Secret(hmac::Key, PublicKey),
     /// The node's HTTP key, whose public half is published.
-    Key(HttpKey),
+    Key(HttpSigner),
 }
 
 impl Signer {
@@ -138,7 +138,7 @@ mod tests {
                     PublicKey(bytes("node").try_into().unwrap()),
                 ),
                 None => {
-                    Signer::Key(HttpKey::from_seed(&bytes("seed").try_into().unwrap()).unwrap())
+                    Signer::Key(HttpSigner::from_seed(&bytes("seed").try_into().unwrap()).unwrap())
                 }
             };
             let line = RequestLine {

@@ -11,6 +11,7 @@ use cmtp_codec::journal::{MessageReader, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Frame, KeyList, Link, Unverified};
 use cmtp_server_ops::fleet::FleetKey;
+use cmtp_server_store::node_keys::open_box;
 use cmtp_spec::EntryType;
 use cmtp_view::Masker;
 use serde_json::json;
@@ -63,7 +64,7 @@ impl Unmask {
             originals.extend(frames.iter().map(|it| key.open_box(&it.boxed)));
         } else {
             let key = self.root.key(&self.data.path()?)?;
-            originals.extend(frames.iter().map(|it| key.open_box(&it.boxed)));
+            originals.extend(frames.iter().map(|it| open_box(&key, &it.boxed)));
         }
         // [WHD-12] The originals must have the layer's hashes, and differ from the texts only by stars.
         let mut masker = Masker::default();

@@ -167,7 +167,7 @@ impl ClusterStatus {
     pub fn warnings(&self) -> Vec<String> {
         self.members
             .iter()
-            .filter_map(|member| Some(member.warning(&self.problem(member)?)))
+            .filter_map(|member| Some(member_warning(member, &self.problem(member)?)))
             .collect()
     }
 }
@@ -230,17 +230,16 @@ impl ClusterStatus {
     }
 }
 
-#[doc(hidden)]
 impl MemberStatus {
-    /// Returns `problem` as a sentence about this member.
-    pub fn warning(&self, problem: &MemberProblem) -> String {
-        format!("member {} at {} {}", self.id, self.address, problem.detail)
-    }
-
     fn is_working(&self) -> bool {
         let is_blocked = self.problem.as_ref().is_some_and(|it| it.kind.blocks_commits());
         self.reachable && !self.rolled_back && !is_blocked
     }
+}
+
+/// Returns `problem` as a sentence about `member`.
+pub fn member_warning(member: &MemberStatus, problem: &MemberProblem) -> String {
+    format!("member {} at {} {}", member.id, member.address, problem.detail)
 }
 
 /// Time for members to complete an erasure: enough to move a WAL file on a slow disk.

@@ -14,7 +14,7 @@ use cmtp_journal::base::{self, StoredBase};
 use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS, WAL};
 use cmtp_journal::{Cause, DamagedFile};
 
-use crate::journal::{JournalOpenError, segment};
+use crate::journal::{JournalOpenError, damage_error, read_error, segment};
 use crate::node_keys::NodeKeys;
 
 /// Writes `commits`, which are in order, as the segment `number`. Returns `None` if there are none.
@@ -85,23 +85,18 @@ pub fn finish(dir: &Path, base: &Base) -> io::Result<()> {
 
 /// [PRU-1] Reads the base of the journal in `dir`, and checks that the node has signed it.
 pub fn read_own(dir: &Path, keys: &NodeKeys) -> Result<StoredBase, JournalOpenError> {
-    let stored = base::read(dir)?;
+    let stored = base::read(dir).map_err(read_error)?;
     let is_own = |(node, signer)| node == keys.public() && keys.sealers().contains(&signer);
     if stored.base.signed_by.map_or(!stored.is_damaged, is_own) {
         return Ok(stored);
     }
-    Err(JournalOpenError::of_damage(
-        dir,
-        DamagedFile { first: 0, entries: 0..0, cause: Cause::Base },
-    ))
+    Err(damage_error(dir, DamagedFile { first: 0, entries: 0..0, cause: Cause::Base }))
 }
 
 /// [PRU-1] Reads the base of a journal that is being opened, and checks that its segments exist. A damaged one is
 /// replaced by its copy.
 pub(super) fn open(dir: &Path, keys: &NodeKeys) -> Result<Base, JournalOpenError> {
-    let damaged = |first, entries, cause| {
-        JournalOpenError::of_damage(dir, DamagedFile { first, entries, cause })
-    };
+    let damaged = |first, entries, cause| damage_error(dir, DamagedFile { first, entries, cause });
     let StoredBase { base, is_damaged } = read_own(dir, keys)?;
     for kept in &base.segments {
         let id = files::id_of(kept);

@@ -11,8 +11,8 @@ use cmtp_codec::journal::{Base, Record};
 use cmtp_journal::files::{self, ENTRIES, WAL};
 use cmtp_journal::{DamagedFile, Item};
 
-use crate::journal::JournalOpenError;
 use crate::journal::store::JournalStore;
+use crate::journal::{JournalOpenError, damage_error};
 
 /// A reader of the first entries of a journal, for replaying them.
 pub struct History {
@@ -79,7 +79,7 @@ impl History {
 
     /// Returns the error for a start that fails because of `damage`.
     pub fn error(&self, damage: DamagedFile) -> JournalOpenError {
-        JournalOpenError::of_damage(&self.dir, damage)
+        damage_error(&self.dir, damage)
     }
 
     /// Calls `visit` for each commit and gap, oldest first, starting with the one that holds entry `from`.

@@ -19,7 +19,7 @@ use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
 pub use crate::journal::inspect::assembly::Layers;
 use crate::journal::inspect::assembly::{Assembly, Decoded};
 use crate::journal::inspect::batches::{Batches, Signed};
-use crate::journal::{JournalOpenError, JournalReport};
+use crate::journal::{JournalOpenError, JournalReport, damage_error, read_error};
 
 /// One entry, as reported by [`check_journal`].
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ pub fn check_journal(
         },
     )?;
     match check.damaged.first() {
-        Some(damage) => Err(JournalOpenError::of_damage(dir, damage.clone())),
+        Some(damage) => Err(damage_error(dir, damage.clone())),
         None => Ok(check),
     }
 }
@@ -162,9 +162,9 @@ pub fn inspect<T: Send>(
     let _held = hold_records(dir);
     let mut check = JournalCheck::default();
     let mut batches = Batches::new(dir, *node, scope);
-    let base = batches.reader.base()?;
+    let base = batches.reader.base().map_err(read_error)?;
     let mut state = CheckState { layers: scope.layers, base, ..CheckState::default() };
-    while let Some(batch) = batches.next()? {
+    while let Some(batch) = batches.next().map_err(read_error)? {
         let decoded = parallel::map(&batch, |it| it.decode(scope));
         for (Signed { item, sealers, .. }, decoded) in batch.into_iter().zip(decoded) {
             match item {
@@ -354,7 +354,7 @@ impl JournalCheck {
         mut left: HashMap<Digest, (u64, Degree)>,
         mut reader: Reader,
     ) -> Result<(), JournalOpenError> {
-        while let Some(item) = reader.next_item()? {
+        while let Some(item) = reader.next_item().map_err(read_error)? {
             for piece in item.into_commit().iter().flat_map(|it| &it.pieces) {
                 let ends = piece.entry.is_of_message() && piece.entry.ends_message();
                 if (ends || piece.entry.is_key_name()) && left.remove(&piece.entry.seal).is_some() {

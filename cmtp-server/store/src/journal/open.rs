@@ -182,28 +182,23 @@ pub enum JournalOpenError {
     },
 }
 
-#[doc(hidden)]
-impl JournalOpenError {
-    /// Returns the error for `damage` in the journal in `dir`.
-    pub fn of_damage(dir: &Path, damage: DamagedFile) -> Self {
-        let path = dir.join(damage.name());
-        match damage.cause {
-            Cause::Missing(_) => Self::Missing { path, next: damage.entries.start },
-            Cause::Wal(damage) => Self::Damaged { path, damage },
-            _ => {
-                let text = format!("{damage}; {REPAIR_ADVICE}");
-                let source = io::Error::new(io::ErrorKind::InvalidData, text);
-                Self::Io { path: dir.to_owned(), source }
-            }
+/// Returns the error for `damage` in the journal in `dir`.
+pub fn damage_error(dir: &Path, damage: DamagedFile) -> JournalOpenError {
+    let path = dir.join(damage.name());
+    match damage.cause {
+        Cause::Missing(_) => JournalOpenError::Missing { path, next: damage.entries.start },
+        Cause::Wal(damage) => JournalOpenError::Damaged { path, damage },
+        _ => {
+            let text = format!("{damage}; {REPAIR_ADVICE}");
+            let source = io::Error::new(io::ErrorKind::InvalidData, text);
+            JournalOpenError::Io { path: dir.to_owned(), source }
         }
     }
 }
 
-#[doc(hidden)]
-impl From<ReadError> for JournalOpenError {
-    fn from(ReadError { path, source }: ReadError) -> Self {
-        Self::Io { path, source }
-    }
+/// Returns the error for a file of the journal that cannot be read.
+pub fn read_error(ReadError { path, source }: ReadError) -> JournalOpenError {
+    JournalOpenError::Io { path, source }
 }
 
 /// The way to repair a damaged file.

@@ -16,7 +16,6 @@ use cmtp_journal::{WalFile, catalog};
 
 use crate::files::{allocate, is_full};
 use crate::index::Seals;
-use crate::journal::base;
 use crate::journal::history::History;
 use crate::journal::lock::{LOCK, lock};
 use crate::journal::offsets::SegmentSummary;
@@ -24,7 +23,7 @@ use crate::journal::reserve::is_reserve;
 use crate::journal::segment::Segment;
 use crate::journal::store::JournalStore;
 use crate::journal::wal::{self, UNFINISHED, Wal};
-use crate::journal::{JournalOpenError, JournalReport, REPAIR_ADVICE};
+use crate::journal::{JournalOpenError, JournalReport, REPAIR_ADVICE, base, read_error};
 use crate::node_keys::NodeKeys;
 
 /// A locked journal after crash recovery, before its writer has started.
@@ -154,7 +153,7 @@ fn read_summary(
         // [JRN-24] The other files show that the journal is this node's.
         Err(error)
             if error.kind() == io::ErrorKind::InvalidData
-                && files::node_of(dir)? == Some(*node) =>
+                && files::node_of(dir).map_err(read_error)? == Some(*node) =>
         {
             tracing::warn!("{error}; {REPAIR_ADVICE}");
         }

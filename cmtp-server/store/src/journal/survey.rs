@@ -7,8 +7,8 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Degree, Erasure, Expired, Expiry, Record};
 use cmtp_journal::{Cause, DamagedFile, ErasedEntries, Gap, Item, KeySource, Reader, Remains};
 
-use crate::journal::JournalOpenError;
 use crate::journal::signers::SignatureCheck;
+use crate::journal::{JournalOpenError, read_error};
 
 /// The damage in a journal, and the erasures that it records.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Survey {
         let mut survey = Self::default();
         let mut reader = Reader::new(dir, node, KeySource::Segment);
         let mut files = Vec::new();
-        while let Some(item) = reader.next_item()? {
+        while let Some(item) = reader.next_item().map_err(read_error)? {
             let first = reader.file();
             if files.last().is_none_or(|(_, last)| *last != first) {
                 files.push((item.entries().start, first));

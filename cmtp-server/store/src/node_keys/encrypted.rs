@@ -29,12 +29,9 @@ impl Encrypted {
     }
 }
 
-#[doc(hidden)]
-impl RootKey {
-    /// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
-    pub fn open_box(&self, boxed: &[u8]) -> Option<Vec<u8>> {
-        decrypt(&self.seed(), &self.public(), binding::MASKED_INFO.as_bytes(), boxed)
-    }
+/// [WHD-8] Decrypts the box of a MASKED frame, unless it is damaged or for another key.
+pub fn open_box(root: &RootKey, boxed: &[u8]) -> Option<Vec<u8>> {
+    decrypt(&root.seed(), &root.public(), binding::MASKED_INFO.as_bytes(), boxed)
 }
 
 /// Returns the encapsulated key and the ciphertext, for the Ed25519 key `owner`.
@@ -72,7 +69,7 @@ mod tests {
             serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         let boxed = file["testGroups"][0]["tests"][0]["frames"][0]["box"].as_str().unwrap();
         let root = RootKey::from_seed(std::array::from_fn(|at| at as u8)).unwrap();
-        let plain = root.open_box(&HEXLOWER.decode(boxed.as_bytes()).unwrap());
+        let plain = open_box(&root, &HEXLOWER.decode(boxed.as_bytes()).unwrap());
         assert_eq!(plain, Some([&[7; 16][..], b"\x06pwd=ab"].concat()));
     }
 }

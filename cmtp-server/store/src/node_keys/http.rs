@@ -10,6 +10,11 @@ use crate::node_keys::NodeKeys;
 
 /// [HTP-11] A key that signs only requests to HTTP services.
 pub struct HttpKey {
+    signer: HttpSigner,
+}
+
+/// The key pair behind an [`HttpKey`].
+pub struct HttpSigner {
     pair: Ed25519KeyPair,
     id: String,
 }
@@ -20,25 +25,26 @@ impl NodeKeys {
     /// # Errors
     /// [`SignatureError`], although no seed is known to cause it.
     pub fn http_key(&self) -> Result<HttpKey, SignatureError> {
-        HttpKey::from_seed(&self.derived("http key"))
+        Ok(HttpKey { signer: HttpSigner::of(self)? })
     }
 }
 
 impl HttpKey {
-    fn public(&self) -> String {
-        BASE64URL_NOPAD.encode(self.pair.public_key().as_ref())
-    }
-
     /// Returns the JWK Set (RFC 7517) that services verify signatures with.
     pub fn jwk_set(&self) -> Value {
+        let key = &self.signer;
         json!({"keys": [{
-            "kty": "OKP", "crv": "Ed25519", "x": self.public(), "kid": self.id, "use": "sig", "alg": "EdDSA",
+            "kty": "OKP", "crv": "Ed25519", "x": key.public(), "kid": key.id, "use": "sig", "alg": "EdDSA",
         }]})
     }
 }
 
-#[doc(hidden)]
-impl HttpKey {
+impl HttpSigner {
+    /// Derives the node's key.
+    pub fn of(keys: &NodeKeys) -> Result<Self, SignatureError> {
+        Self::from_seed(&keys.derived("http key"))
+    }
+
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, SignatureError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed)
             .map_err(|_rejected| SignatureError::Mismatch)?;
@@ -57,6 +63,10 @@ impl HttpKey {
     pub fn sign(&self, text: &[u8]) -> Vec<u8> {
         self.pair.sign(text).as_ref().to_vec()
     }
+
+    fn public(&self) -> String {
+        BASE64URL_NOPAD.encode(self.pair.public_key().as_ref())
+    }
 }
 
 #[cfg(test)]
@@ -68,9 +78,9 @@ mod tests {
     fn a_key_is_named_by_its_thumbprint() {
         // RFC 8037, appendices A.1 to A.3
         let seed = BASE64URL_NOPAD.decode(b"nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A").unwrap();
-        let key = HttpKey::from_seed(&seed.try_into().unwrap()).unwrap();
-        assert_eq!(key.id(), "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k");
-        let set = key.jwk_set();
+        let signer = HttpSigner::from_seed(&seed.try_into().unwrap()).unwrap();
+        assert_eq!(signer.id(), "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k");
+        let set = HttpKey { signer }.jwk_set();
         assert_eq!(set["keys"][0]["x"], "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo");
     }
 }

@@ -5,27 +5,24 @@ use cmtp_codec::SignatureError;
 
 use crate::node_keys::{NodeKeys, NodeKeysError};
 
-#[doc(hidden)]
-impl NodeKeys {
-    /// [DOR-21] Returns the identity with which the listener signs its users' requests.
-    pub fn listener_identity(&self) -> Result<Identity, NodeKeysError> {
-        let identity = Identity::from_seed(&self.derived("https listener"));
-        Ok(identity.map_err(|_rejected| SignatureError::Mismatch)?)
-    }
+/// [DOR-21] Returns the identity with which the listener signs its users' requests.
+pub fn listener_identity(keys: &NodeKeys) -> Result<Identity, NodeKeysError> {
+    let identity = Identity::from_seed(&keys.derived("https listener"));
+    Ok(identity.map_err(|_rejected| SignatureError::Mismatch)?)
+}
 
-    /// Returns the current secret behind the links to proofs. A routine rotation keeps it.
-    pub fn link_secret(&self) -> [u8; 32] {
-        self.derived(LINKS)
-    }
+/// Returns the current secret behind the links to proofs. A routine rotation keeps it.
+pub fn link_secret(keys: &NodeKeys) -> [u8; 32] {
+    keys.derived(LINKS)
+}
 
-    /// [DOR-24] Returns the secrets behind the links to proofs, the current one first. Each comes with
-    /// the time of the last message that it is valid for, in microseconds since 1970.
-    pub fn link_secrets(&self) -> impl Iterator<Item = ([u8; 32], u64)> {
-        let old = self.secrets.stored.iter().filter_map(|(purpose, secret)| {
-            Some((*secret, purpose.strip_prefix(OLD_LINKS)?.parse().ok()?))
-        });
-        [(self.link_secret(), u64::MAX)].into_iter().chain(old)
-    }
+/// [DOR-24] Returns the secrets behind the links to proofs, the current one first. Each comes with
+/// the time of the last message that it is valid for, in microseconds since 1970.
+pub fn link_secrets(keys: &NodeKeys) -> impl Iterator<Item = ([u8; 32], u64)> {
+    let old = keys.secrets.stored.iter().filter_map(|(purpose, secret)| {
+        Some((*secret, purpose.strip_prefix(OLD_LINKS)?.parse().ok()?))
+    });
+    [(link_secret(keys), u64::MAX)].into_iter().chain(old)
 }
 
 pub(super) const LINKS: &str = "proof links";

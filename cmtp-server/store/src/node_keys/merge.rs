@@ -8,20 +8,20 @@ use crate::node_keys::NodeKeys;
 use crate::node_keys::error::{NodeKeysError, RotateError};
 use crate::node_keys::rotate::{Rotation, Succession, next};
 
-#[doc(hidden)]
-impl NodeKeys {
-    /// [NKY-18] Returns keys whose list has the layer keys and marks of both these and `others`,
-    /// without storing them. `lists` are further lists, whose secrets are lost. `succession.log` is marked if `others` declare another theft.
-    pub fn merged(
+impl Succession<'_> {
+    /// [NKY-18] Returns keys whose list has the layer keys and marks of both `keys` and `others`,
+    /// without storing them. `lists` are further lists, whose secrets are lost.
+    /// [`Self::log`] is marked if `others` declare another theft.
+    pub fn merged_keys(
         &self,
-        others: &[Self],
+        keys: &NodeKeys,
+        others: &[NodeKeys],
         lists: &[KeyList],
-        succession: &Succession<'_>,
-    ) -> Result<Self, RotateError> {
+    ) -> Result<NodeKeys, RotateError> {
         let mut others: Vec<_> = others.iter().map(|it| (&**it.list(), Some(it))).collect();
         others.extend(lists.iter().map(|list| (list, None)));
         others.sort_by_key(|(list, other)| (list.number, other.is_none()));
-        let mut online = self.online()?;
+        let mut online = keys.online()?;
         let mut has_diverged = false;
         let mut may_be_stolen = false;
         for (list, other) in others {
@@ -34,23 +34,23 @@ impl NodeKeys {
                 has_diverged = true;
                 may_be_stolen |= has_other_mark(list, &online.list);
                 online.list = KeyList::sign(
-                    succession.root.key(),
+                    self.root.key(),
                     online.list.number.max(list.number),
                     union(&online.list, list),
                 );
             }
         }
         // The trees of other marks are lost, so the backup's responses need one that they are in.
-        let no_tree = Mark { size: 0, ..succession.log };
-        let log = if has_other_mark(&online.list, self.list()) { succession.log } else { no_tree };
+        let no_tree = Mark { size: 0, ..self.log };
+        let log = if has_other_mark(&online.list, keys.list()) { self.log } else { no_tree };
         let uses = if has_diverged { vec![KeyUse::LAYER] } else { Vec::new() };
         let rotation = &Rotation { uses, at_once: false };
-        online = next(online, &Succession { rotation, log, ..*succession })?;
+        online = next(online, &Succession { rotation, log, ..*self })?;
         if may_be_stolen {
             let rotation = &Rotation { uses: vec![KeyUse::TLS, KeyUse::TOKEN], at_once: true };
-            online = next(online, &Succession { rotation, ..*succession })?;
+            online = next(online, &Succession { rotation, ..*self })?;
         }
-        Ok(Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))?)
+        Ok(NodeKeys::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))?)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::node_keys::error::NodeKeysError;
 use crate::node_keys::fleet::FLEET_LINKS;
 use crate::node_keys::https::{LINKS, OLD_LINKS};
 use crate::node_keys::root::RootKey;
-use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, format, random};
+use crate::node_keys::{LOG_KEY, OWN_PERSONA, RETIRED, Secrets, format, random};
 
 /// The contents of the file. The list's signature has not been verified yet.
 pub(super) struct OnlineKeys {
@@ -202,23 +202,19 @@ impl OnlineKeys {
     }
 }
 
-#[doc(hidden)]
-impl NodeKeys {
-    /// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
-    pub fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {
-        let path = data.join(FILE);
-        let text = fs::read_to_string(&path)
-            .map_err(|source| NodeKeysError::Io { path: path.clone(), source })?;
-        if text.lines().any(|line| line.ends_with(CHECKSUM)) {
-            return Ok(());
-        }
-        let _lock = lock(data)?;
-        let keys =
-            OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
-        // The checksum is not worth the risk of a write in place.
-        replace_atomically(&path, keys.file_text(data)?.as_bytes())
-            .map_err(|source| NodeKeysError::Io { path, source })
+/// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
+pub fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {
+    let path = data.join(FILE);
+    let text = fs::read_to_string(&path)
+        .map_err(|source| NodeKeysError::Io { path: path.clone(), source })?;
+    if text.lines().any(|line| line.ends_with(CHECKSUM)) {
+        return Ok(());
     }
+    let _lock = lock(data)?;
+    let keys = OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
+    // The checksum is not worth the risk of a write in place.
+    replace_atomically(&path, keys.file_text(data)?.as_bytes())
+        .map_err(|source| NodeKeysError::Io { path, source })
 }
 
 /// Returns a checksum of the secrets. The key list covers only the seeds.

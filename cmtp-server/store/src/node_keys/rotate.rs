@@ -47,11 +47,10 @@ pub struct Succession<'a> {
     pub number_min: u64,
 }
 
-#[doc(hidden)]
-impl NodeKeys {
-    /// Returns the keys that follow these, without storing them.
-    pub fn rotated(&self, succession: &Succession<'_>) -> Result<Self, RotateError> {
-        let keys = Self::new(next(self.online()?, succession)?)?;
+impl Succession<'_> {
+    /// Returns the keys that follow `keys`, without storing them.
+    pub fn next_keys(&self, keys: &NodeKeys) -> Result<NodeKeys, RotateError> {
+        let keys = NodeKeys::new(next(keys.online()?, self)?)?;
         Ok(keys.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))?)
     }
 }

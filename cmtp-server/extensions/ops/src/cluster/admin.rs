@@ -255,8 +255,8 @@ impl Admin {
                 NodeKeys::from_secret_text(keys.as_bytes()).map_err(ClusterError::Request)?;
             let (log, moment) =
                 (Mark { size, root: Digest(tree) }, RotationTime { now, last_entry });
-            let newer =
-                current.rotated(&Succession { root, rotation, log, moment, number_min: 0 })?;
+            let succession = Succession { root, rotation, log, moment, number_min: 0 };
+            let newer = succession.next_keys(&current)?;
             let (keys, replaces) = (newer.secret_text().to_owned(), current.list().number);
             if self.command(LeaderCommand::Rotate { keys, replaces }).await? {
                 return Ok(newer.list().clone());

@@ -9,7 +9,7 @@ use cmtp_server_core::config::{Config, LOG};
 use cmtp_server_node::archive::ArchiveState;
 use cmtp_server_node::listeners::monitoring::Pages;
 use cmtp_server_node::warnings::WarningSubject;
-use cmtp_server_store::cluster::{LEVEL, ProblemKind, REMOVED, Role};
+use cmtp_server_store::cluster::{LEVEL, ProblemKind, REMOVED, Role, member_warning};
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_spec::EntryType;
 use tokio::task::spawn_blocking;
@@ -101,7 +101,7 @@ impl MemberState {
                     continue;
                 }
                 match problem {
-                    Some(problem) => tracing::warn!("{}", member.warning(&problem)),
+                    Some(problem) => tracing::warn!("{}", member_warning(member, &problem)),
                     None => tracing::info!(member = member.id, "the member's problem has ended"),
                 }
             }

@@ -107,7 +107,7 @@ impl Survivor {
             moment,
             number_min: Micros(now).seconds(),
         };
-        let keys = journal.signing().rotated(&succession)?;
+        let keys = succession.next_keys(&journal.signing())?;
         write_settings(&replica, &data).map_err(at(&data))?;
         write_peers(&replica, &data).map_err(at(&data.join(PEERS)))?;
         mark_as_copy(&data, journal.entries()).map_err(at(&data))?;

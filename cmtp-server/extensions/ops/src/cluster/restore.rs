@@ -461,7 +461,8 @@ impl Restore<'_> {
             // [NKY-18] The backup's last responses may be in no checkpoint.
             let succession =
                 Succession { root, rotation, log: extended.tree, moment, number_min: 0 };
-            keys.merged(&later, &extended.lists, &succession)?.save(staging, keys.is_member())?;
+            let merged = succession.merged_keys(keys, &later, &extended.lists)?;
+            merged.save(staging, keys.is_member())?;
         }
         Ok(!later.is_empty())
     }

@@ -7,7 +7,7 @@ use aws_lc_rs::hmac;
 use cmtp_codec::Digest;
 use cmtp_codec::http::{ApiName, with_hyphens};
 use cmtp_server_core::upstream::fields::bad;
-use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::node_keys::{NodeKeys, fleet_link_secret, link_secret};
 use cmtp_server_store::refusal::Refusal;
 use data_encoding::HEXLOWER;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -30,7 +30,7 @@ pub(super) struct Session {
 impl SessionKey {
     /// The key is the same on all members of a cluster or a fleet, and after a restart.
     pub(crate) fn new(keys: &NodeKeys, api: &ApiName) -> Self {
-        let secret = keys.fleet_link_secret().unwrap_or_else(|| keys.link_secret());
+        let secret = fleet_link_secret(keys).unwrap_or_else(|| link_secret(keys));
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         Self(derive(&key, format!("mcp sessions of {api}").as_bytes()))
     }
