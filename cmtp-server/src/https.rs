@@ -22,7 +22,7 @@ use cmtp_policy::{Policies, PolicyError};
 use cmtp_server_console::OwnerLogin;
 use cmtp_server_console::upkeep::keep_summaries;
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::Config;
+use cmtp_server_core::config::{Config, is_self_signed};
 use cmtp_server_gateway::in_process::InProcess;
 use cmtp_server_gateway::listener::acme::Binding;
 use cmtp_server_gateway::listener::certificate::Certificate;
@@ -164,7 +164,7 @@ impl Https {
 
     /// Returns the file that clients must trust, if the node has made its own certificate.
     pub fn self_signed(config: &Config) -> Option<PathBuf> {
-        config.https.as_ref()?.is_self_signed().then(|| self_signed::path(&config.data))
+        is_self_signed(config.https.as_ref()?).then(|| self_signed::path(&config.data))
     }
 
     /// Serves until [`Https::stop`], and then until the requests in flight have finished.

@@ -2,6 +2,7 @@
 
 mod api;
 mod api_keys;
+mod api_queries;
 mod archive;
 mod audit;
 mod bus;
@@ -32,6 +33,7 @@ mod timestamp;
 mod upstream;
 mod upstream_tls;
 mod urls;
+pub mod user_ids;
 mod values;
 mod web_origin;
 mod withhold;
@@ -48,12 +50,12 @@ use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-pub use crate::config::api::ApiSettings;
 pub use crate::config::api::StoreMax;
 pub use crate::config::api::api_of;
+pub use crate::config::api::{ApiSettings, withhold_at_added_apis};
 pub(crate) use crate::config::api::{ClientAddress, IdempotencyKey};
 pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi};
-pub use crate::config::archive::{ArchiveSettings, FleetSettings};
+pub use crate::config::archive::{ArchiveSettings, FleetSettings, archive_at};
 use crate::config::archive::{ArchiveTable, FleetTable};
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
@@ -64,7 +66,7 @@ pub use crate::config::export::ExportSettings;
 use crate::config::http::{HttpTable, address};
 pub use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
-pub use crate::config::https::ANY_HOST;
+pub use crate::config::https::{ANY_HOST, acme_directory, is_self_signed, stop_delay};
 pub use crate::config::https::{HttpsSettings, ProxyNetwork};
 pub use crate::config::irma::{IrmaId, IrmaSettings};
 use crate::config::issuer_table::IssuerTable;
@@ -75,9 +77,9 @@ use crate::config::journal::{JournalSettings, JournalTable};
 pub use crate::config::limit_rule::LimitRule;
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
-pub use crate::config::mcp::SharedEndpoint;
+pub use crate::config::mcp::{SharedEndpoint, lists_path};
 pub(crate) use crate::config::nats_route::NamedSubjects;
-pub use crate::config::nats_route::NatsRoute;
+pub use crate::config::nats_route::{NatsRoute, misspelled_resource, would_expose_bus};
 pub use crate::config::paths::CERTIFICATES;
 pub use crate::config::paths::CLUSTER;
 pub use crate::config::paths::DOORS;
@@ -89,18 +91,18 @@ pub use crate::config::peers::{PEERS, PeersError, read_peers, remove_peer, write
 pub use crate::config::prefixes::Prefix;
 pub use crate::config::request_rate::Period;
 pub use crate::config::request_rate::RequestRate;
-pub use crate::config::retention::RetentionSettings;
 use crate::config::retention::RetentionTable;
+pub use crate::config::retention::{RETENTION_AGE_MIN, RetentionSettings};
 use crate::config::route::RouteEntry;
-pub use crate::config::route::spelled;
 pub use crate::config::route::{Destination, RouteConfig};
 pub(crate) use crate::config::route::{is_passable, read_spelling};
+pub use crate::config::route::{nats_subject, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
-pub use crate::config::shared::api_keys_of;
 pub use crate::config::shared::shared_part;
 pub use crate::config::shared::stored_table;
 pub use crate::config::shared::with_api_keys;
+pub use crate::config::shared::{api_keys_of, with_shared};
 pub use crate::config::state::StateSettings;
 pub use crate::config::timestamp::TimestampSettings;
 use crate::config::timestamp::TimestampTable;
@@ -109,9 +111,9 @@ pub use crate::config::upstream::UpstreamSettings;
 pub use crate::config::upstream_tls::TlsFiles;
 pub(crate) use crate::config::upstream_tls::TlsSettings;
 pub(crate) use crate::config::values::ListedValues;
-pub use crate::config::web_origin::{WebOrigin, WebOriginError};
+pub use crate::config::web_origin::{ANY_ORIGIN, WebOrigin, WebOriginError, origin_text};
 pub(crate) use crate::config::withhold::Withheld;
-pub use crate::config::withhold::WithheldPaths;
+pub use crate::config::withhold::{WithheldPaths, withheld_items};
 use crate::limits::Limits;
 
 /// A node's configuration.
@@ -383,7 +385,7 @@ impl Config {
     fn find_files_in(&mut self, folder: &Path) {
         let beside =
             |path: &Path| Some(folder.join(path)).filter(|it| !path.exists() && it.exists());
-        for path in self.files() {
+        for path in named_files(self) {
             if let Some(found) = beside(path) {
                 *path = found;
             }
@@ -408,52 +410,51 @@ impl Config {
     }
 }
 
-#[doc(hidden)]
-impl Config {
-    /// Lists the files that the settings name, except the data, the policies and those of `bus`.
-    pub fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let of_routes =
-            self.routes.iter_mut().filter_map(|route| Some(route.to.http_mut()?.files()));
-        let of_issuers = self.issuers.iter_mut().filter_map(|issuer| match &mut issuer.jwks {
-            KeySource::File(path) => Some(path),
-            _ => None,
-        });
-        let of_irma = self.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
-        let of_https = self
-            .https
-            .iter_mut()
-            .flat_map(|it| [&mut it.cert, &mut it.key, &mut it.eab_key_file])
-            .flatten();
-        let of_export = self.export.iter_mut().flat_map(ExportSettings::files);
-        let of_fleet = self.fleet.iter_mut().flat_map(|it| &mut it.api_keys);
-        let of_tables = of_irma.chain(of_https).chain(of_export).chain(of_fleet);
-        of_routes.flatten().chain(of_issuers).chain(of_tables)
-    }
+/// Lists the files that the settings name, except the data, the policies and those of `bus`.
+pub fn named_files(config: &mut Config) -> impl Iterator<Item = &mut PathBuf> {
+    let of_routes = config.routes.iter_mut().filter_map(|route| Some(route.to.http_mut()?.files()));
+    let of_issuers = config.issuers.iter_mut().filter_map(|issuer| match &mut issuer.jwks {
+        KeySource::File(path) => Some(path),
+        _ => None,
+    });
+    let of_irma = config.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
+    let of_https = config
+        .https
+        .iter_mut()
+        .flat_map(|it| [&mut it.cert, &mut it.key, &mut it.eab_key_file])
+        .flatten();
+    let of_export = config.export.iter_mut().flat_map(ExportSettings::files);
+    let of_fleet = config.fleet.iter_mut().flat_map(|it| &mut it.api_keys);
+    let of_tables = of_irma.chain(of_https).chain(of_export).chain(of_fleet);
+    of_routes.flatten().chain(of_issuers).chain(of_tables)
+}
 
-    /// Returns the keys that differ in `new`, and that a node which started with `self` cannot apply.
-    pub fn keys_that_need_restart(&self, new: &Self) -> Vec<&'static str> {
-        let uses_nats = |it: &Self| matches!(it.bus, Bus::Nats(_));
-        let fixed = [
-            ("listen", self.listen == new.listen),
-            ("threads", self.threads == new.threads),
-            ("data", self.data == new.data),
-            ("bus", uses_nats(self) == uses_nats(new) && !new.would_expose_bus(&self.local_apis())),
-            ("access-log", self.access_log == new.access_log),
-            ("http", self.http == new.http),
-            ("https.listen", self.https_address() == new.https_address()),
-            // A loopback port that is no longer needed responds with an error.
-            ("console", new.console_address().is_none_or(|it| Some(it) == self.console_address())),
-            ("http.hosts", self.http_hosts == new.http_hosts),
-            ("policy", self.policy == new.policy),
-            ("audit", self.audit == new.audit),
-            ("archive", self.archive == new.archive),
-            ("fleet", self.fleet == new.fleet),
-            ("limits", self.limits == new.limits),
-            ("log", self.log == new.log),
-            ("journal.segment-bytes", self.journal.segment_bytes == new.journal.segment_bytes),
-        ];
-        fixed.into_iter().filter(|(_, same)| !same).map(|(key, _)| key).collect()
-    }
+/// Returns the keys that differ in `new`, and that a node with the settings `started` cannot apply.
+pub fn keys_that_need_restart(started: &Config, new: &Config) -> Vec<&'static str> {
+    let uses_nats = |it: &Config| matches!(it.bus, Bus::Nats(_));
+    let fixed = [
+        ("listen", started.listen == new.listen),
+        ("threads", started.threads == new.threads),
+        ("data", started.data == new.data),
+        (
+            "bus",
+            uses_nats(started) == uses_nats(new) && !would_expose_bus(new, &started.local_apis()),
+        ),
+        ("access-log", started.access_log == new.access_log),
+        ("http", started.http == new.http),
+        ("https.listen", started.https_address() == new.https_address()),
+        // A loopback port that is no longer needed responds with an error.
+        ("console", new.console_address().is_none_or(|it| Some(it) == started.console_address())),
+        ("http.hosts", started.http_hosts == new.http_hosts),
+        ("policy", started.policy == new.policy),
+        ("audit", started.audit == new.audit),
+        ("archive", started.archive == new.archive),
+        ("fleet", started.fleet == new.fleet),
+        ("limits", started.limits == new.limits),
+        ("log", started.log == new.log),
+        ("journal.segment-bytes", started.journal.segment_bytes == new.journal.segment_bytes),
+    ];
+    fixed.into_iter().filter(|(_, same)| !same).map(|(key, _)| key).collect()
 }
 
 impl Config {

@@ -19,7 +19,7 @@ pub use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::access::token::PEER_TOKEN;
-pub use crate::service::custom::Services;
+pub use crate::service::custom::{BUILT_IN_SERVICES, Services, custom_service, service_names};
 
 /// A handler for admitted requests.
 ///
@@ -156,34 +156,31 @@ impl Reply {
     }
 }
 
-#[doc(hidden)]
-impl Reply {
-    /// Creates a streamed `text/plain` reply.
-    pub fn lines(segments: Segments) -> Self {
-        Self {
-            fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, "text/plain")],
-            segments: Some(segments),
-            ..Self::empty(Status::OK)
-        }
+/// Creates a streamed `text/plain` reply.
+pub fn lines_reply(segments: Segments) -> Reply {
+    Reply {
+        fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, "text/plain")],
+        segments: Some(segments),
+        ..Reply::empty(Status::OK)
     }
+}
 
-    /// Returns an error if the status or a field is not allowed in a serve layer that the node
-    /// builds.
-    pub fn checked(self) -> Result<Self, Refusal> {
-        if self.served.is_some() {
-            return Ok(self);
-        }
-        let status = self.status;
-        let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
-            format!("the service responded with the invalid status {}", status.0)
-        } else {
-            let Some(field) = self.fields.iter().find(|field| !is_for_service(field)) else {
-                return Ok(self);
-            };
-            format!("the service set the field {}, which is reserved for the node", field.name)
-        };
-        Err(Refusal::bad_response(detail))
+/// Returns an error if the status or a field is not allowed in a serve layer that the node
+/// builds.
+pub fn check_reply(reply: Reply) -> Result<Reply, Refusal> {
+    if reply.served.is_some() {
+        return Ok(reply);
     }
+    let status = reply.status;
+    let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
+        format!("the service responded with the invalid status {}", status.0)
+    } else {
+        let Some(field) = reply.fields.iter().find(|field| !is_for_service(field)) else {
+            return Ok(reply);
+        };
+        format!("the service set the field {}, which is reserved for the node", field.name)
+    };
+    Err(Refusal::bad_response(detail))
 }
 
 /// Whether a service may set this field in a serve layer that the node builds.

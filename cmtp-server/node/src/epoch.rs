@@ -10,12 +10,12 @@ use std::sync::Arc;
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_policy::Policies;
-use cmtp_server_core::access::issuers::Issuers;
+use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::peers;
 use cmtp_server_core::access::policies::ActivePolicies;
 use cmtp_server_core::config::{
-    ApiKeyFile, Config, LOG, PeersError, api_keys_of, read_peers, with_api_keys,
+    ApiKeyFile, Config, LOG, PeersError, api_keys_of, read_peers, with_api_keys, with_shared,
 };
 use cmtp_server_core::service::Services;
 use cmtp_server_core::upstream::nats::Bus;
@@ -70,7 +70,7 @@ impl Standby {
         format::record(&local.data);
         let (keys, number) = (replica.journal().signing(), replica.journal().log_number());
         let config = match replica.note(EntryType::CONFIG).map_err(RebuildError::from)? {
-            Some(entry) => local.with_shared(&String::from_utf8_lossy(&entry))?,
+            Some(entry) => with_shared(&local, &String::from_utf8_lossy(&entry))?,
             None => local.clone(),
         };
         // Ask before joining the cluster. By the time this member leads, its journal has whatever
@@ -80,7 +80,7 @@ impl Standby {
         let bus = Bus::open(&local.bus, &keys, counters.bus.clone()).await?;
         bus.iter().for_each(Bus::share_with_members);
         // An error is reported when it matters, at the start of an epoch.
-        let issuers = Issuers::default().reopen(&config).unwrap_or_default();
+        let issuers = Issuers::open(&config).unwrap_or_default();
         Ok(Self { replica, local, services, counters, bus, issuers, past: Arc::new(past) })
     }
 
@@ -112,10 +112,10 @@ impl Standby {
 
     /// Checks that this member could serve with `settings`.
     pub fn check(&self, settings: &SharedSettings) -> Result<(), NodeError> {
-        let config = self.local.with_shared(&settings.config)?;
+        let config = with_shared(&self.local, &settings.config)?;
         config.check()?;
         Policies::from_note(&settings.policy)?;
-        self.issuers.reopen(&config)?;
+        reopen_issuers(&self.issuers, &config)?;
         let keys = self.replica.journal().signing();
         settings.checked_peers(&keys.public())?;
         Ok(check_routes(&config, &self.services, &keys)?)
@@ -142,7 +142,7 @@ impl Standby {
         let replica = &self.replica;
         replica.blocking(Replica::settle).await.map_err(RebuildError::from)?;
         let settings = self.settings()?.with_first_api_keys(&self.local)?;
-        let config = self.local.with_shared(&settings.config)?;
+        let config = with_shared(&self.local, &settings.config)?;
         let (keys, history) = (replica.journal().signing(), replica.storage.history());
         let settings = settings.with_listener(&config, &keys)?;
         let policies = Policies::from_note(&settings.policy)?;
@@ -327,7 +327,7 @@ impl Node {
         if standby.settings()?.digest() != replaces {
             return Ok(false);
         }
-        let config = standby.local.with_shared(&settings.config)?;
+        let config = with_shared(&standby.local, &settings.config)?;
         let settings = settings.clone().with_listener(&config, &self.pipeline.iam.keys.get())?;
         let (iam, policies) = (&self.pipeline.iam, Policies::from_note(&settings.policy)?);
         policies.check(iam.policies.get().policies())?;

@@ -51,7 +51,7 @@ use cmtp_server_builtin::evidence::retention::{
     ClockRules, PruneRules, Retention, Rules, Storage, keep_pruned,
 };
 use cmtp_server_core::access::issuers::Issuers;
-use cmtp_server_core::config::{HttpsSettings, LOG};
+use cmtp_server_core::config::{HttpsSettings, LOG, stop_delay};
 use cmtp_server_core::pipeline::Pipeline;
 use cmtp_server_core::pipeline::unauthenticated::refusals::Refusals;
 use cmtp_server_store::journal::JournalReport;
@@ -103,13 +103,7 @@ impl Node {
 
     /// Returns the time for which a stop only fails the health checks, which is `https.stop-delay-ms`.
     pub fn stop_delay(&self) -> Duration {
-        self.pipeline
-            .live()
-            .config
-            .https
-            .as_ref()
-            .map(HttpsSettings::stop_delay)
-            .unwrap_or_default()
+        self.pipeline.live().config.https.as_ref().map(stop_delay).unwrap_or_default()
     }
 
     /// Returns the identity with which the node calls itself or other nodes.

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, PolicyFiles};
 use cmtp_server_builtin::operator::{ActiveSettings, NodeStatus};
-use cmtp_server_core::config::Config;
+use cmtp_server_core::access::issuers::key_set_warnings;
+use cmtp_server_core::config::{Config, misspelled_resource};
 use cmtp_server_core::pipeline::{Pipeline, metrics};
 use cmtp_server_core::upstream::nats::{AuditMetrics, BusMetrics};
 use cmtp_server_core::upstream::peer::PeerStatus;
@@ -175,7 +176,7 @@ impl Monitor {
         let mut all = self.warnings.lines();
         all.extend(self.counters.member_warnings.lines());
         all.extend(self.counters.bus.troubles.lines());
-        all.extend(self.pipeline.live().issuers.troubles());
+        all.extend(key_set_warnings(&self.pipeline.live().issuers));
         let services = self.route_services();
         all.extend(services.warnings());
         all.extend(services.proofs.exporter.trouble());
@@ -183,7 +184,8 @@ impl Monitor {
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
         let decider = self.pipeline.iam.policies.get();
-        all.extend(self.pipeline.live().config.misspelled_resource(decider.policies().resources()));
+        let resources = decider.policies().resources();
+        all.extend(misspelled_resource(&self.pipeline.live().config, resources));
         all.extend(self.peers().iter().filter_map(peers::warning));
         all.extend(self.cluster.iter().flat_map(|cluster| cluster.status().warnings()));
         all

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use cmtp_codec::{Digest, ListedKey};
 use cmtp_server_builtin::names::Names;
-use cmtp_server_core::access::issuers::Issuers;
+use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{self, Config};
+use cmtp_server_core::config::{self, Config, keys_that_need_restart, user_ids, would_expose_bus};
 use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::clock::{is_in_future, now};
@@ -61,12 +61,12 @@ impl Node {
         self.set_live(live);
         // The permit for local users lasts until a restart.
         if let (Some(bus), config::Bus::Nats(url)) = (&self.backends.bus, &config.bus)
-            && !config.would_expose_bus(&self.pipeline.iam.policies.local_apis)
+            && !would_expose_bus(config, &self.pipeline.iam.policies.local_apis)
         {
             bus.reach(url);
         }
         self.revoke_unsupported().await?;
-        Ok(before.keys_that_need_restart(config))
+        Ok(keys_that_need_restart(before, config))
     }
 
     /// Switches to the keys in the data directory if their list is newer, and returns whether it
@@ -212,7 +212,7 @@ pub(super) fn live(
     config.check()?;
     let Backends { local, bus } = backends;
     check_removals(config, &local.shared)?;
-    let issuers = Arc::new(issuers.reopen(config)?);
+    let issuers = Arc::new(reopen_issuers(issuers, config)?);
     let (services, routes) = RouteServices::open(config, local, bus.as_ref(), keys)?;
     let live = LiveConfig {
         issuers,
@@ -243,7 +243,7 @@ fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
         return Ok(());
     }
     if let Some(previous) = lost.user_ids() {
-        return Ok(config.check_user_ids(&previous)?);
+        return Ok(user_ids::check(config, &previous)?);
     }
     let index = shared.state.rows().index();
     // Damage to the entry must not stop a node whose configuration is unchanged.
@@ -253,7 +253,7 @@ fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
     // Without a readable entry, every provider counts as new.
     let entry = NodeNotes::content(&shared.journal.history(), index, EntryType::CONFIG);
     let entry = entry.ok().flatten().unwrap_or_default();
-    Ok(config.check_user_ids(&Config::user_ids_in(&String::from_utf8_lossy(&entry)))?)
+    Ok(user_ids::check(config, &user_ids::in_entry(&String::from_utf8_lossy(&entry)))?)
 }
 
 /// Returns the digest that identifies a configuration.

@@ -13,7 +13,7 @@ use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
 use cmtp_codec::{Digest, Entry, PublicKey};
 use cmtp_server_builtin::evidence::erase::EraseError;
 use cmtp_server_core::access::sessions::Revoked;
-use cmtp_server_core::config::Config;
+use cmtp_server_core::config::user_ids;
 use cmtp_server_store::journal::{FindError, Named};
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_spec::EntryType;
@@ -36,7 +36,7 @@ impl Removals {
                 record.hidden.content(&seal).and_then(|it| String::from_utf8(it.into()).ok())
             }
             EntryType::CONFIG => record.hidden.content(&seal).and_then(|it| {
-                serde_json::to_string(&Config::user_ids_in(&String::from_utf8_lossy(&it))).ok()
+                serde_json::to_string(&user_ids::in_entry(&String::from_utf8_lossy(&it))).ok()
             }),
             _ => Degree::of(entry_type).map(|_| {
                 let first = Erasure::read(record).and_then(|it| it.pieces.first().copied());

@@ -8,12 +8,12 @@ use std::time::Duration;
 use cmtp_server_builtin::evidence::proofs::Proofs;
 use cmtp_server_builtin::looks::Looks;
 use cmtp_server_core::config::{
-    Bus, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig, api_of, spelled,
+    Bus, Config, Destination, HttpRouteError, RouteConfig, api_of, nats_subject, spelled,
 };
 use cmtp_server_core::routes::{Route, Routes};
-use cmtp_server_core::service::Services;
 use cmtp_server_core::service::adapter::Adapter;
 use cmtp_server_core::service::plan::{Endpoint, Plan, PlanRequest, Planner, Role};
+use cmtp_server_core::service::{Services, service_names};
 use cmtp_server_core::upstream::nats;
 use cmtp_server_proxy::{HttpService, UpstreamMetrics};
 use cmtp_server_store::node_keys::NodeKeys;
@@ -121,7 +121,7 @@ impl RouteServices {
                     Endpoint::of(service, role_of(route), about)
                 } else {
                     let service = Arc::new(nats::Layered::new(bus, route, config.body_max, keys));
-                    let subject = route.subject().map(str::to_owned);
+                    let subject = nats_subject(route).map(str::to_owned);
                     Endpoint::of(Adapter { service, subject }, Role::Layered, "")
                 }
             }
@@ -205,7 +205,7 @@ fn own_routes(
         .into_iter()
         .map(|(target, service, journal)| built_in(target, service, journal, config, local))
         .collect::<Result<Vec<_>, _>>()?;
-    if let Some(ConsoleSettings { api, .. }) = &config.console {
+    if let Some(api) = config.console_api() {
         let looks =
             Endpoint::of(Looks::new(config), Role::Api, "records the requests to the console");
         let gateway = Arc::new(Looks::describe(api, limits::SERVICE_DEADLINE * 1000));
@@ -273,7 +273,7 @@ impl RouteError {
     }
 
     pub(crate) fn no_service(name: &str, services: &Services) -> Self {
-        Self::NoService { name: name.to_owned(), known: services.names() }
+        Self::NoService { name: name.to_owned(), known: service_names(services) }
     }
 }
 

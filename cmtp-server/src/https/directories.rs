@@ -24,7 +24,7 @@ pub fn prepare_apis(
     in_policy_folder: impl Fn(&dyn Fn() -> io::Result<()>) -> io::Result<()>,
 ) -> Result<(), HttpsError> {
     for api in config.listener_apis() {
-        let is_console = config.console.as_ref().is_some_and(|it| it.api == *api);
+        let is_console = config.console_api() == Some(api);
         let keys = ApiKeyFile::in_node(&config.data, api);
         let directory = directory_of(keys.path());
         let is_ignored = config.apis_with_own_credentials().contains(&api);

@@ -12,7 +12,7 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_policy::User;
 use cmtp_server_console::{Console, ShownApi};
-use cmtp_server_core::access::issuers::{Audiences, Issuers};
+use cmtp_server_core::access::issuers::{Audiences, Issuers, reopen_issuers};
 use cmtp_server_core::config::{ANY_HOST, ApiKey, ApiSettings, Config, HttpsSettings};
 use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_gateway::in_process::{Current, InProcess};
@@ -150,7 +150,7 @@ impl Table {
                 configured: api.audience.clone(),
                 own: self.own_audiences(api),
                 reserved: reserved.clone(),
-                needs_own: config.needs_audience(api),
+                needs_own: api.needs_audience(config),
             });
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);
@@ -167,13 +167,13 @@ impl Table {
             let url = host.zip(self.port).map(|(host, port)| url(host, port, self.settings.plain));
             shown.push(ShownApi { name: api.name.clone(), site, url });
         }
-        self.console = config.console.as_ref().map(|console| {
-            let site = self.site(node, &console.api, Site::for_console);
+        self.console = config.console_api().map(|api| {
+            let site = self.site(node, api, Site::for_console);
             site.configure(SiteSettings {
                 issuers: Arc::clone(&live.issuers),
                 allows_anonymous: false,
                 origins: Vec::new(),
-                ..self.settings_of(current, &console.api)
+                ..self.settings_of(current, api)
             });
             Arc::new(Console { node: Arc::clone(node), site, apis: shown, owner: None })
         });
@@ -220,7 +220,7 @@ impl Table {
         let mut listed = config.clone();
         listed.issuers.retain(|issuer| self.settings.issuers.contains(&issuer.name));
         listed.irma.clear();
-        let issuers = self.issuers.reopen(&listed);
+        let issuers = reopen_issuers(&self.issuers, &listed);
         // Keeping the old ones could keep one that was removed.
         self.issuer_error =
             issuers.as_ref().err().map(|error| format!("all tokens are rejected: {error}"));

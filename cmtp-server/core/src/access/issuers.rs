@@ -70,7 +70,7 @@ impl Issuers {
     /// # Errors
     /// [`IssuerOpenError`] names the issuer and the unusable file.
     pub fn open(config: &Config) -> Result<Self, IssuerOpenError> {
-        Self::default().reopen(config)
+        reopen_issuers(&Self::default(), config)
     }
 
     /// Returns the names of the OpenID Connect providers, in configuration order.
@@ -221,77 +221,71 @@ impl Issuers {
     }
 }
 
-#[doc(hidden)]
-impl Issuers {
-    /// Loads the issuers of a new configuration. One whose name and key source are unchanged keeps its
-    /// keys until they have been fetched again.
-    ///
-    /// # Errors
-    /// As [`Issuers::open`].
-    pub fn reopen(&self, config: &Config) -> Result<Self, IssuerOpenError> {
-        let open = |settings: &IssuerSettings| {
-            let is_same = |previous: &&Issuer| {
-                previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
-            };
-            let source = match self.oidc.iter().find(is_same) {
-                Some(previous) => {
-                    previous.source.fetch_now();
-                    Arc::clone(&previous.source)
-                }
-                None => Arc::new(
-                    Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
-                        .map_err(|source| IssuerOpenError {
-                            name: settings.name.clone(),
-                            source,
-                        })?,
-                ),
-            };
-            let device = config.device_flows.get(&settings.name).map(|scopes| DeviceFlow {
-                iss: settings.iss.clone(),
-                client: settings.audience.clone(),
-                scope: scopes.join(" "),
-                bound: settings.bind == Binding::Nonce,
-            });
-            let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
-            Ok(Issuer { settings: settings.clone(), options, source, device })
+/// Loads the issuers of a new configuration. One whose name and key source are as in `old` keeps its
+/// keys until they have been fetched again.
+///
+/// # Errors
+/// As [`Issuers::open`].
+pub fn reopen_issuers(old: &Issuers, config: &Config) -> Result<Issuers, IssuerOpenError> {
+    let open = |settings: &IssuerSettings| {
+        let is_same = |previous: &&Issuer| {
+            previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
         };
-        let irma = config.irma.iter().map(|settings| {
-            Irma::open(settings)
-                .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })
+        let source = match old.oidc.iter().find(is_same) {
+            Some(previous) => {
+                previous.source.fetch_now();
+                Arc::clone(&previous.source)
+            }
+            None => Arc::new(
+                Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
+                    .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })?,
+            ),
+        };
+        let device = config.device_flows.get(&settings.name).map(|scopes| DeviceFlow {
+            iss: settings.iss.clone(),
+            client: settings.audience.clone(),
+            scope: scopes.join(" "),
+            bound: settings.bind == Binding::Nonce,
         });
-        Ok(Self {
-            irma: irma.collect::<Result<_, _>>()?,
-            oidc: config.issuers.iter().map(open).collect::<Result<_, _>>()?,
-        })
-    }
+        let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
+        Ok(Issuer { settings: settings.clone(), options, source, device })
+    };
+    let irma = config.irma.iter().map(|settings| {
+        Irma::open(settings)
+            .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })
+    });
+    Ok(Issuers {
+        irma: irma.collect::<Result<_, _>>()?,
+        oidc: config.issuers.iter().map(open).collect::<Result<_, _>>()?,
+    })
+}
 
-    /// Returns an operator warning for each issuer whose keys currently can't be loaded.
-    pub fn troubles(&self) -> Vec<String> {
-        let trouble = |issuer: &Issuer| {
-            let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
-            let consequence = match issuer.source.keys() {
-                Some(_keys) => "the previous keys stay in use",
-                None => "logins with its tokens will fail",
-            };
-            Some(format!("issuer {name:?}: {trouble}; {consequence}"))
+/// Returns an operator warning for each issuer whose keys currently can't be loaded.
+pub fn key_set_warnings(issuers: &Issuers) -> Vec<String> {
+    let trouble = |issuer: &Issuer| {
+        let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
+        let consequence = match issuer.source.keys() {
+            Some(_keys) => "the previous keys stay in use",
+            None => "logins with its tokens will fail",
         };
-        self.oidc.iter().filter_map(trouble).collect()
-    }
+        Some(format!("issuer {name:?}: {trouble}; {consequence}"))
+    };
+    issuers.oidc.iter().filter_map(trouble).collect()
+}
 
-    /// Returns the number of completed key set fetches, across all issuers.
-    pub fn fetch_count(&self) -> u64 {
-        self.oidc.iter().map(|issuer| issuer.source.fetch_count()).sum()
-    }
+/// Returns the number of completed key set fetches, across all issuers.
+pub fn fetch_count(issuers: &Issuers) -> u64 {
+    issuers.oidc.iter().map(|issuer| issuer.source.fetch_count()).sum()
+}
 
-    /// Waits for the fetches that rejected tokens triggered.
-    ///
-    /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
-    /// is worth verifying again.
-    pub async fn wait_for_fetches_since(&self, since: u64) -> bool {
-        futures::future::join_all(self.oidc.iter().map(|issuer| issuer.source.wait_for_fetch()))
-            .await;
-        self.fetch_count() > since
-    }
+/// Waits for the fetches that rejected tokens triggered.
+///
+/// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
+/// is worth verifying again.
+pub async fn wait_for_fetches_since(issuers: &Issuers, since: u64) -> bool {
+    futures::future::join_all(issuers.oidc.iter().map(|issuer| issuer.source.wait_for_fetch()))
+        .await;
+    fetch_count(issuers) > since
 }
 
 impl Issuer {

@@ -12,11 +12,11 @@ use super::https::{EXPECTED_HOST, public_host};
 use super::limit_rule::LimitRule;
 use super::prefixes::Prefix;
 use super::route::{RouteEntry, is_passable};
-use super::upstream::{HttpServer, To};
+use super::upstream::To;
 use super::upstream_tls::TlsSettings;
 use super::values::ListedValues;
 use super::withhold::WithheldPaths;
-use super::{Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig, mcp};
+use super::{Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig, mcp};
 
 /// The settings that only an API route has.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,13 +60,13 @@ pub struct ApiSettings {
     pub(crate) journal_body_max: Option<u64>,
     pub withheld: WithheldPaths,
     pub listed: ListedValues,
-    duplex: Option<bool>,
+    pub(super) duplex: Option<bool>,
     pub store_max: Option<StoreMax>,
     /// Maximum bytes of a request body.
     pub upload_max: Option<u64>,
     idle_ms: Option<u64>,
     /// Whether the route comes from [`Config::add_api`] and not from a file.
-    is_added: bool,
+    pub(super) is_added: bool,
 }
 
 /// The bytes of a streamed upload that the journal stores. It has hashes of the rest.
@@ -141,21 +141,12 @@ impl IdempotencyKey {
     }
 }
 
-#[doc(hidden)]
 impl HttpRoute {
     /// Returns whether the route takes WebSockets, if the node takes duplex calls.
     pub(crate) fn takes_websockets(&self) -> bool {
         let is_listed = self.methods.iter().any(|it| it == binding::WEBSOCKET_METHOD);
         self.api.as_ref().is_some_and(ApiSettings::takes_duplex)
             && (self.methods.is_empty() || is_listed)
-    }
-
-    /// [DUP-8] Returns whether the route streams uploads. HTTP/1.1 on a Unix socket has no reset, so some
-    /// servers take a cut upload for a whole one. The operator must ask for it.
-    pub fn takes_uploads(&self) -> bool {
-        let has_reset = self.upstreams.is_http2
-            || self.servers().all(|it| matches!(it, HttpServer::Tcp { .. }));
-        self.api.as_ref().is_some_and(|api| api.duplex.unwrap_or(has_reset))
     }
 }
 
@@ -489,51 +480,20 @@ impl Config {
     }
 }
 
-#[doc(hidden)]
-impl Config {
-    /// Withholds the requests and the responses at `paths` of the APIs from [`Config::add_api`], as
-    /// `cmtpd serve --withhold` does.
-    ///
-    /// # Errors
-    /// [`ConfigError`] if a path is invalid.
-    pub fn withhold_at_added_apis(&mut self, paths: &[String]) -> Result<(), ConfigError> {
-        for route in self.routes.iter_mut().filter(|it| api_of(it).is_some_and(|api| api.is_added))
-        {
-            let mut entry = route.to_entry();
-            (entry.withhold_request, entry.withhold_response) =
-                (Some(paths.to_vec()), Some(paths.to_vec()));
-            *route = RouteConfig::from_entry(entry)?;
-            route.to.api_mut().into_iter().for_each(|api| api.is_added = true);
-        }
-        Ok(())
+/// Withholds the requests and the responses at `paths` of the APIs from [`Config::add_api`], as
+/// `cmtpd serve --withhold` does.
+///
+/// # Errors
+/// [`ConfigError`] if a path is invalid.
+pub fn withhold_at_added_apis(config: &mut Config, paths: &[String]) -> Result<(), ConfigError> {
+    for route in config.routes.iter_mut().filter(|it| api_of(it).is_some_and(|api| api.is_added)) {
+        let mut entry = route.to_entry();
+        (entry.withhold_request, entry.withhold_response) =
+            (Some(paths.to_vec()), Some(paths.to_vec()));
+        *route = RouteConfig::from_entry(entry)?;
+        route.to.api_mut().into_iter().for_each(|api| api.is_added = true);
     }
-
-    /// Returns the key `headers` of an API's route.
-    pub fn trusted_headers(&self, name: &ApiName) -> Vec<String> {
-        let route = self.routes.iter().find(|it| it.api() == Some(name));
-        route.map(RouteConfig::lower_case_headers).unwrap_or_default()
-    }
-
-    /// Returns the APIs whose writers may open WebSockets.
-    pub fn websocket_apis(&self) -> Vec<ApiName> {
-        let apis = self.routes.iter().filter_map(http_api_of);
-        apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
-    }
-
-    /// Returns the APIs from [`Config::add_api`] that every caller on this machine can also reach
-    /// directly.
-    pub fn local_apis(&self) -> Vec<ApiName> {
-        // A Unix socket has its own permissions.
-        let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();
-        // The permit would cover every user of the HTTPS listener too.
-        let is_local = self.listen.ip().to_canonical().is_loopback() && self.https.is_none();
-        let is_reachable = |route: &&RouteConfig| match route.service() {
-            Destination::Http(http) => http.servers().all(is_open),
-            _ => matches!(&self.bus, Bus::Nats(url) if url.is_open_to_local_users()),
-        };
-        let apis = self.routes.iter().filter(is_reachable).filter_map(api_of);
-        apis.filter(|api| is_local && api.is_added).map(|api| api.name.clone()).collect()
-    }
+    Ok(())
 }
 
 pub fn api_of(route: &RouteConfig) -> Option<&ApiSettings> {

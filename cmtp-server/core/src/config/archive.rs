@@ -6,10 +6,9 @@ use std::time::Duration;
 use cmtp_base::{BucketUrl, text};
 use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::{Pin, RosterNode};
-use cmtp_codec::http::ApiName;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{ApiKeyFile, Config, ConfigError};
+use crate::config::ConfigError;
 
 /// The place in S3 to which the node copies its journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,23 +50,9 @@ pub(super) struct FleetTable {
     api_keys: Option<PathBuf>,
 }
 
-#[doc(hidden)]
-impl ArchiveSettings {
-    /// Returns the settings for these places, with the default interval.
-    pub const fn new(url: BucketUrl, keys: Option<BucketUrl>) -> Self {
-        Self { url, keys, interval: INTERVAL }
-    }
-}
-
-#[doc(hidden)]
-impl Config {
-    /// Returns the file with the keys of `api`, on a node that is no member of a cluster.
-    pub fn api_key_file(&self, api: &ApiName) -> ApiKeyFile {
-        match self.fleet.as_ref().and_then(|fleet| fleet.api_keys.as_ref()) {
-            Some(directory) => ApiKeyFile::new(directory.join(format!("{api}.json"))),
-            None => ApiKeyFile::in_node(&self.data, api),
-        }
-    }
+/// Returns the settings for these places, with the default interval.
+pub const fn archive_at(url: BucketUrl, keys: Option<BucketUrl>) -> ArchiveSettings {
+    ArchiveSettings { url, keys, interval: INTERVAL }
 }
 
 impl ArchiveTable {

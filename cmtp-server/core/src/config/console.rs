@@ -8,7 +8,7 @@ use cmtp_codec::http::ApiName;
 use cmtp_spec::binding;
 use serde::{Deserialize, Serialize};
 
-use crate::config::api::{api_of, http_api_of};
+use crate::config::api::api_of;
 use crate::config::https::public_host;
 use crate::config::{ANY_HOST, Config, ConfigError};
 
@@ -18,8 +18,7 @@ use crate::config::{ANY_HOST, Config, ConfigError};
 pub struct ConsoleSettings {
     place: Place,
     /// The API whose calls are the looks.
-    #[doc(hidden)]
-    pub api: ApiName,
+    pub(crate) api: ApiName,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,29 +138,6 @@ impl Config {
             )),
             None => Ok(()),
         }
-    }
-}
-
-#[doc(hidden)]
-impl Config {
-    /// Returns the APIs that have API keys: those with a host name, and the console.
-    pub fn listener_apis(&self) -> impl Iterator<Item = &ApiName> {
-        self.public_apis().map(|api| &api.name).chain(self.console.as_ref().map(|it| &it.api))
-    }
-
-    /// Returns the names of all APIs.
-    pub fn api_names(&self) -> impl Iterator<Item = &ApiName> {
-        self.routes.iter().filter_map(api_of).map(|api| &api.name)
-    }
-
-    /// [LOK-14] Returns the tabs that a permit for the whole console covers.
-    pub fn general_tabs(&self) -> Vec<String> {
-        if self.https.is_none() {
-            return Vec::new();
-        }
-        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, api)| api);
-        let public = apis.filter(|api| !api.public.is_empty()).map(|api| api.name.as_str());
-        public.chain([binding::CONSOLE_API]).map(str::to_owned).collect()
     }
 }
 

@@ -25,19 +25,14 @@ pub struct HttpRoute {
     /// The URLs of the other upstreams.
     pub other_upstreams: Vec<String>,
     /// The servers of `to`, followed by those of each of the API's prefixes. Each list has at least one.
-    #[doc(hidden)]
-    pub services: Vec<Vec<HttpServer>>,
-    #[doc(hidden)]
-    pub upstreams: UpstreamSettings,
+    pub(crate) services: Vec<Vec<HttpServer>>,
+    pub(crate) upstreams: UpstreamSettings,
     /// The settings of an API route, or `None` for a target route.
-    #[doc(hidden)]
-    pub api: Option<ApiSettings>,
+    pub(crate) api: Option<ApiSettings>,
     /// The path part of the URL, to which a target's elements or an API's paths are appended.
-    #[doc(hidden)]
-    pub path: String,
+    pub(crate) path: String,
     /// Whether this is a target route that gives each write the header `idempotency-key`.
-    #[doc(hidden)]
-    pub adds_key: bool,
+    pub(crate) adds_key: bool,
     /// The methods that the route accepts. Empty for an API route that accepts all.
     pub methods: Vec<String>,
     /// Whether unencrypted HTTP may cross a network.
@@ -187,6 +182,39 @@ impl HttpRoute {
         let read = |(name, path): (&String, &PathBuf)| Ok((name.clone(), read_secret(path)?));
         let send = self.send.iter().map(read).collect::<Result<_, HttpRouteError>>()?;
         Ok(HttpSecrets { secret, send })
+    }
+
+    /// Returns the servers of `to`, followed by those of each of the API's prefixes.
+    pub fn services(&self) -> &[Vec<HttpServer>] {
+        &self.services
+    }
+
+    /// Returns the settings of the connections to the servers.
+    pub const fn upstreams(&self) -> &UpstreamSettings {
+        &self.upstreams
+    }
+
+    /// Returns the settings of the API, if this is an API route.
+    pub const fn api_settings(&self) -> Option<&ApiSettings> {
+        self.api.as_ref()
+    }
+
+    /// Returns the path part of the URL.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns whether this is a target route that gives each write the header `idempotency-key`.
+    pub const fn adds_key(&self) -> bool {
+        self.adds_key
+    }
+
+    /// [DUP-8] Returns whether the route streams uploads. HTTP/1.1 on a Unix socket has no reset, so some
+    /// servers take a cut upload for a whole one. The operator must ask for it.
+    pub fn takes_uploads(&self) -> bool {
+        let has_reset = self.upstreams.is_http2
+            || self.servers().all(|it| matches!(it, HttpServer::Tcp { .. }));
+        self.api.as_ref().is_some_and(|api| api.duplex.unwrap_or(has_reset))
     }
 }
 

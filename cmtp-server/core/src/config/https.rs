@@ -12,9 +12,8 @@ use ipnet::IpNet;
 use rustls::pki_types::DnsName;
 use serde::{Deserialize, Serialize};
 
-use crate::config::api::api_of;
 use crate::config::http::address;
-use crate::config::{ApiSettings, Config, ConfigError, ConsoleSettings, WebOrigin};
+use crate::config::{Config, ConfigError, WebOrigin};
 
 /// Settings of the node's HTTPS listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -87,10 +86,10 @@ impl HttpsSettings {
                 "idle-timeout-ms is {time}; expected 1000 to 7200000, which is two hours"
             )));
         }
-        if self.stop_delay() > Self::STOP_DELAY_MAX {
+        if stop_delay(self) > Self::STOP_DELAY_MAX {
             return Err(invalid(format!(
                 "stop-delay-ms is {}; expected at most 600000, which is ten minutes",
-                self.stop_delay().as_millis()
+                stop_delay(self).as_millis()
             )));
         }
         Ok(())
@@ -116,26 +115,24 @@ impl HttpsSettings {
     }
 }
 
-#[doc(hidden)]
-impl HttpsSettings {
-    pub fn stop_delay(&self) -> Duration {
-        Duration::from_millis(self.stop_delay_ms.unwrap_or(0))
-    }
+/// Returns the time after a stop signal in which only the health checks fail.
+pub fn stop_delay(https: &HttpsSettings) -> Duration {
+    Duration::from_millis(https.stop_delay_ms.unwrap_or(0))
+}
 
-    /// Returns the directory URL of the certificate authority.
-    pub fn acme_directory(&self) -> Option<&str> {
-        let acme = self.acme.as_deref()?;
-        Some(if acme == Self::LETS_ENCRYPT {
-            instant_acme::LetsEncrypt::Production.url()
-        } else {
-            acme
-        })
-    }
+/// Returns the directory URL of the certificate authority.
+pub fn acme_directory(https: &HttpsSettings) -> Option<&str> {
+    let acme = https.acme.as_deref()?;
+    Some(if acme == HttpsSettings::LETS_ENCRYPT {
+        instant_acme::LetsEncrypt::Production.url()
+    } else {
+        acme
+    })
+}
 
-    /// Whether the node makes its own certificate.
-    pub const fn is_self_signed(&self) -> bool {
-        self.acme.is_none() && self.cert.is_none() && !self.plain
-    }
+/// Whether the node makes its own certificate.
+pub const fn is_self_signed(https: &HttpsSettings) -> bool {
+    https.acme.is_none() && https.cert.is_none() && !https.plain
 }
 
 impl Config {
@@ -211,7 +208,7 @@ impl Config {
         {
             return Err(invalid("set only one of acme, cert and plain"));
         }
-        if let Some(url) = https.acme_directory().filter(|url| !url.starts_with("https://")) {
+        if let Some(url) = acme_directory(https).filter(|url| !url.starts_with("https://")) {
             return Err(invalid(format!(
                 "acme is {url:?}; expected \"letsencrypt\" or the https URL of a directory"
             )));
@@ -224,7 +221,7 @@ impl Config {
                 "ACME gives no certificate for {host}; use a domain name, or leave out acme"
             )));
         }
-        if let Some(host) = hosts.iter().find(|host| https.is_self_signed() && !is_local_host(host))
+        if let Some(host) = hosts.iter().find(|host| is_self_signed(https) && !is_local_host(host))
         {
             let acme = if is_unfit(&host) { "" } else { "--acme to get one, or " };
             return Err(invalid(format!(
@@ -249,20 +246,6 @@ impl Config {
             )));
         }
         Ok(())
-    }
-}
-
-#[doc(hidden)]
-impl Config {
-    /// Returns the APIs that have a host name.
-    pub fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
-        self.routes.iter().filter_map(api_of).filter(|api| !api.public.is_empty())
-    }
-
-    /// Returns the host names of all APIs, and that of the console.
-    pub fn public_hosts(&self) -> impl Iterator<Item = &str> {
-        let of_apis = self.public_apis().flat_map(|api| &api.public).map(String::as_str);
-        of_apis.chain(self.console.as_ref().and_then(ConsoleSettings::host))
     }
 }
 

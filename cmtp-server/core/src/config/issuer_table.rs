@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::issuers::{AGE_MAX, IRMA_MAX, ISSUERS_MAX, NAME_MAX, TEXT_MAX, is_secure_url};
 use super::{
     Binding, Config, ConfigError, IrmaSettings, IssuerOptions, IssuerSettings, IssuerSettingsError,
-    KeySource, stored_table,
+    KeySource,
 };
 
 /// An `[[issuer]]` table of either kind.
@@ -292,50 +292,6 @@ impl IssuerTable {
             max_age,
         })
     }
-}
-
-#[doc(hidden)]
-impl Config {
-    /// Returns the form of the users' IDs at each OpenID Connect provider, as `NAME/CLAIM ISS`.
-    pub fn user_ids(&self) -> Vec<String> {
-        let forms = self.issuers.iter().map(|it| {
-            let options = self.issuer_options.get(&it.name);
-            id_form(&it.name, options.and_then(|it| it.user_claim.as_deref()), &it.iss)
-        });
-        forms.collect()
-    }
-
-    /// Like [`Self::user_ids`], for the text of a `config` entry.
-    pub fn user_ids_in(entry: &str) -> Vec<String> {
-        let stored = stored_table(entry).unwrap_or_default();
-        let tables = stored.get("issuer").and_then(toml::Value::as_array).into_iter().flatten();
-        let forms = tables.filter_map(|table| {
-            let text = |key: &str| table.get(key).and_then(toml::Value::as_str);
-            Some(id_form(text("name")?, text("user"), text("iss")?))
-        });
-        forms.collect()
-    }
-
-    /// [ISS-33] Checks that the users' IDs have the `previous` forms, for which users were removed.
-    ///
-    /// # Errors
-    /// A provider has another form, and its table does not confirm that the removals cover it.
-    pub fn check_user_ids(&self, previous: &[String]) -> Result<(), ConfigError> {
-        for (settings, form) in self.issuers.iter().zip(self.user_ids()) {
-            let ids = &form[..form.len() - settings.iss.len() - 1];
-            let options = self.issuer_options.get(&settings.name);
-            let covered = options.and_then(|it| it.removals_cover.as_deref());
-            if !previous.contains(&form) && covered != Some(ids) {
-                let error = IssuerSettingsError::NewUserIds { ids: ids.to_owned() };
-                return Err(ConfigError::Issuer { name: settings.name.clone(), error });
-            }
-        }
-        Ok(())
-    }
-}
-
-fn id_form(name: &str, claim: Option<&str>, iss: &str) -> String {
-    format!("{name}/{} {iss}", claim.unwrap_or("sub"))
 }
 
 pub(super) fn required<T>(key: &'static str, value: Option<T>) -> Result<T, IssuerSettingsError> {

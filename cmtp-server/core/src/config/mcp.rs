@@ -104,7 +104,7 @@ impl Config {
             }
         }
         let has_tokens = self.https.as_ref().is_some_and(|it| !it.issuers.is_empty());
-        for api in self.public_apis().filter(|it| has_tokens && self.needs_audience(it)) {
+        for api in self.public_apis().filter(|it| has_tokens && it.needs_audience(self)) {
             remarks.push(format!(
                 "the MCP API {} accepts no token, because other APIs have the issuer's audience; give its route a host name or an `audience`",
                 api.name
@@ -114,12 +114,11 @@ impl Config {
     }
 }
 
-#[doc(hidden)]
-impl Config {
+impl SharedEndpoint {
     /// [MCP-24] Returns the endpoints of the other MCP routes at the servers of `own`.
-    pub fn endpoints_behind(&self, own: &HttpRoute) -> Vec<SharedEndpoint> {
+    pub fn all_behind(config: &Config, own: &HttpRoute) -> Vec<Self> {
         let mut all = Vec::new();
-        for (http, api) in self.routes.iter().filter_map(http_api_of) {
+        for (http, api) in config.routes.iter().filter_map(http_api_of) {
             let Some(path) = full_endpoint(http).filter(|_| own.api() != Some(&api.name)) else {
                 continue;
             };
@@ -128,30 +127,32 @@ impl Config {
             for (index, servers) in own.services.iter().enumerate() {
                 if servers.iter().any(is_shared) {
                     let prefix = index.checked_sub(1);
-                    all.push(SharedEndpoint { api: api.name.clone(), path: path.clone(), prefix });
+                    all.push(Self { api: api.name.clone(), path: path.clone(), prefix });
                 }
             }
         }
         all
     }
+}
 
-    /// Returns whether the route of `api` lists `path`, or a path below it, under `paths`.
-    pub fn lists_path(&self, api: &ApiName, path: &str) -> bool {
-        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, it)| it);
-        let mut prefixes = apis.filter(|it| it.name == *api).flat_map(|it| &it.prefixes);
-        prefixes.any(|it| it.has(path) || path_is_within(&it.path, path))
-    }
-
-    /// [DOR-10] Returns whether `api` has an MCP route that would share the issuer's audience with another route.
-    pub fn needs_audience(&self, api: &ApiSettings) -> bool {
-        let inherits = |api: &ApiSettings| {
+impl ApiSettings {
+    /// [DOR-10] Returns whether this is an MCP route that would share the issuer's audience with another route.
+    pub fn needs_audience(&self, config: &Config) -> bool {
+        let inherits = |api: &Self| {
             let has_url = api.mcp.is_some() && api.public.iter().any(|it| it != ANY_HOST);
             api.audience.is_none() && !has_url && !api.checks_credentials
         };
-        api.mcp.is_some()
-            && inherits(api)
-            && self.public_apis().any(|other| other.name != api.name && inherits(other))
+        self.mcp.is_some()
+            && inherits(self)
+            && config.public_apis().any(|other| other.name != self.name && inherits(other))
     }
+}
+
+/// Returns whether the route of `api` lists `path`, or a path below it, under `paths`.
+pub fn lists_path(config: &Config, api: &ApiName, path: &str) -> bool {
+    let apis = config.routes.iter().filter_map(http_api_of).map(|(_, it)| it);
+    let mut prefixes = apis.filter(|it| it.name == *api).flat_map(|it| &it.prefixes);
+    prefixes.any(|it| it.has(path) || path_is_within(&it.path, path))
 }
 
 /// Returns the path of a route's endpoint at its upstream.

@@ -5,7 +5,7 @@ use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of};
 use super::http_route::{NO_EFFECT, refusals_have_no_effect};
-use super::route::RouteEntry;
+use super::route::{RouteEntry, nats_subject};
 use super::{Bus, Config, ConfigError, Destination, HttpRouteError, RouteConfig};
 
 /// A plain NATS service whose route has `api`, `refusals` or `accept-acks`.
@@ -74,7 +74,7 @@ pub(crate) struct NamedSubjects {
 
 impl NamedSubjects {
     fn of(route: &RouteConfig) -> Option<Self> {
-        Some(Self { subject: route.subject()?.to_owned(), is_prefix: route.api().is_some() })
+        Some(Self { subject: nats_subject(route)?.to_owned(), is_prefix: route.api().is_some() })
     }
 
     pub(crate) fn has(&self, subject: &str) -> bool {
@@ -83,7 +83,6 @@ impl NamedSubjects {
     }
 }
 
-#[doc(hidden)]
 impl Config {
     /// [NAT-42] Returns the subjects that `route` could reach, and that another route names more narrowly.
     pub(crate) fn subjects_of_others(&self, route: &RouteConfig) -> Vec<NamedSubjects> {
@@ -106,7 +105,7 @@ impl Config {
         // The last token differs for each connection.
         let inbox = inbox.as_deref().map(|it| it.trim_end_matches(|letter| letter != '.'));
         for route in self.routes.iter().filter(|it| api_of(it).is_some()) {
-            let Some(prefix) = route.subject().map(|it| format!("{it}.")) else { continue };
+            let Some(prefix) = nats_subject(route).map(|it| format!("{it}.")) else { continue };
             let overlaps = |own: &str| own.starts_with(&prefix) || prefix.starts_with(own);
             if overlaps(binding::SUBJECT_PREFIX) || inbox.is_some_and(overlaps) {
                 let expected = "the prefix overlaps the node's own subjects, which are cmtp.> and its inbox; choose another";
@@ -117,34 +116,34 @@ impl Config {
         Ok(())
     }
 
-    /// Returns a warning if one of the policies' `resources` is written like a subject of an API on NATS. A
-    /// `forbid` for it would have no effect.
-    pub fn misspelled_resource<'a>(
-        &self,
-        mut resources: impl Iterator<Item = &'a str>,
-    ) -> Option<String> {
-        let roots = Vec::from_iter(self.nats_apis().map(|api| format!("{}:", api.root())));
-        let is_misspelled = |resource: &&str| {
-            roots
-                .iter()
-                .filter_map(|root| resource.strip_prefix(root))
-                .any(|it| it.contains(['.', '>']))
-        };
-        let resource = resources.find(is_misspelled)?;
-        Some(format!(
-            "a policy names {resource}, which matches no call to that NATS API; separate the tokens with colons, and omit wildcards"
-        ))
-    }
-
-    /// Returns whether permitting every local user the APIs in `permitted` would give them new access to NATS.
-    pub fn would_expose_bus(&self, permitted: &[ApiName]) -> bool {
-        matches!(&self.bus, Bus::Nats(url) if !url.is_open_to_local_users())
-            && self.nats_apis().any(|api| permitted.contains(api))
-    }
-
     fn nats_apis(&self) -> impl Iterator<Item = &ApiName> {
-        self.routes.iter().filter(|it| it.subject().is_some()).filter_map(RouteConfig::api)
+        self.routes.iter().filter(|it| nats_subject(it).is_some()).filter_map(RouteConfig::api)
     }
+}
+
+/// Returns a warning if one of the policies' `resources` is written like a subject of an API on NATS. A
+/// `forbid` for it would have no effect.
+pub fn misspelled_resource<'a>(
+    config: &Config,
+    mut resources: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let roots = Vec::from_iter(config.nats_apis().map(|api| format!("{}:", api.root())));
+    let is_misspelled = |resource: &&str| {
+        roots
+            .iter()
+            .filter_map(|root| resource.strip_prefix(root))
+            .any(|it| it.contains(['.', '>']))
+    };
+    let resource = resources.find(is_misspelled)?;
+    Some(format!(
+        "a policy names {resource}, which matches no call to that NATS API; separate the tokens with colons, and omit wildcards"
+    ))
+}
+
+/// Returns whether permitting every local user the APIs in `permitted` would give them new access to NATS.
+pub fn would_expose_bus(config: &Config, permitted: &[ApiName]) -> bool {
+    matches!(&config.bus, Bus::Nats(url) if !url.is_open_to_local_users())
+        && config.nats_apis().any(|api| permitted.contains(api))
 }
 
 /// Checks the keys of an API on NATS.

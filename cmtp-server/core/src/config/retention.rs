@@ -18,11 +18,8 @@ pub struct RetentionSettings {
     pub versions: Option<u64>,
 }
 
-#[doc(hidden)]
-impl RetentionSettings {
-    /// [RET-2] A younger request may still be retried.
-    pub const AGE_MIN: Duration = Duration::from_secs(2 * limits::ID_WINDOW);
-}
+/// [RET-2] A younger request may still be retried.
+pub const RETENTION_AGE_MIN: Duration = Duration::from_secs(2 * limits::ID_WINDOW);
 
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -96,7 +93,7 @@ fn format_age(age: Duration) -> String {
 fn age(text: &str) -> Option<Duration> {
     let unit = text.trim().trim_start_matches(|it: char| !it.is_alphabetic());
     let is_ambiguous = unit.is_empty() || unit.eq_ignore_ascii_case("m");
-    period(text).ok().filter(|age| !is_ambiguous && *age >= RetentionSettings::AGE_MIN)
+    period(text).ok().filter(|age| !is_ambiguous && *age >= RETENTION_AGE_MIN)
 }
 
 /// Seconds.

@@ -238,15 +238,12 @@ impl RouteConfig {
     }
 }
 
-#[doc(hidden)]
-impl RouteConfig {
-    /// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
-    pub fn subject(&self) -> Option<&str> {
-        match self.service() {
-            Destination::Nats(subject) => subject.as_deref(),
-            Destination::PlainNats(nats) => nats.subject.as_deref(),
-            _ => None,
-        }
+/// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
+pub fn nats_subject(route: &RouteConfig) -> Option<&str> {
+    match route.service() {
+        Destination::Nats(subject) => subject.as_deref(),
+        Destination::PlainNats(nats) => nats.subject.as_deref(),
+        _ => None,
     }
 }
 

@@ -4,41 +4,38 @@ use cmtp_spec::JournalMode;
 
 use crate::config::{ApiKeysByApi, Config, ConfigError};
 
-#[doc(hidden)]
-impl Config {
-    /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
-    /// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,
-    /// come from `self`.
-    pub fn with_shared(&self, entry: &str) -> Result<Self, ConfigError> {
-        // The limits are local too, but those of the entry cap its `body-max`.
-        let mut config = Self::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
-        config.api_keys = Some(api_keys_of(entry)?.unwrap_or_default());
-        // Stored content can't be taken back, so this does not wait for `cmtpd cluster apply`.
-        config.withhold_like(self);
-        let Self { listen, threads, data, bus, http, http_hosts, https, policy, limits, .. } =
-            self.clone();
-        config.journal.segment_bytes = self.journal.segment_bytes;
-        // [CLU-8] A receipt of mode `async` is signed before the commit.
-        config.journal.mode = JournalMode::WAL;
-        (config.timestamp, config.export) = (self.timestamp.clone(), self.export.clone());
-        config.archive = self.archive.clone();
-        config.access_log = self.access_log;
-        let (insecure_bus, compiler) = (self.insecure_bus, self.compiler);
-        Ok(Self {
-            listen,
-            threads,
-            data,
-            bus,
-            insecure_bus,
-            http,
-            http_hosts,
-            https,
-            compiler,
-            policy,
-            limits,
-            ..config
-        })
-    }
+/// [CLU-25] Returns the configuration that is in force on this member, given the text of the
+/// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,
+/// come from `local`.
+pub fn with_shared(local: &Config, entry: &str) -> Result<Config, ConfigError> {
+    // The limits are local too, but those of the entry cap its `body-max`.
+    let mut config = Config::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
+    config.api_keys = Some(api_keys_of(entry)?.unwrap_or_default());
+    // Stored content can't be taken back, so this does not wait for `cmtpd cluster apply`.
+    config.withhold_like(local);
+    let Config { listen, threads, data, bus, http, http_hosts, https, policy, limits, .. } =
+        local.clone();
+    config.journal.segment_bytes = local.journal.segment_bytes;
+    // [CLU-8] A receipt of mode `async` is signed before the commit.
+    config.journal.mode = JournalMode::WAL;
+    (config.timestamp, config.export) = (local.timestamp.clone(), local.export.clone());
+    config.archive = local.archive.clone();
+    config.access_log = local.access_log;
+    let (insecure_bus, compiler) = (local.insecure_bus, local.compiler);
+    Ok(Config {
+        listen,
+        threads,
+        data,
+        bus,
+        insecure_bus,
+        http,
+        http_hosts,
+        https,
+        compiler,
+        policy,
+        limits,
+        ..config
+    })
 }
 
 /// Returns the text of a `config` entry without the API keys, and without the settings that each
@@ -119,7 +116,7 @@ mod tests {
             [(earlier, ClientAddress::Hidden), (&local.to_toml(), ClientAddress::OfListener)]
         {
             let recovered = Config::from_toml(&shared_part(entry)).unwrap();
-            for config in [local.with_shared(entry).unwrap(), recovered] {
+            for config in [with_shared(&local, entry).unwrap(), recovered] {
                 assert_eq!(api_of(&config.routes[0]).unwrap().client_address, expected);
             }
         }
@@ -133,11 +130,11 @@ mod tests {
         let first =
             parse(&format!("threads = 2\naccess-log = true\nbus = \"nats://u:p@first\"\n{shared}"));
         let local = parse("threads = 3\ndata = \"/d\"\n[names]\n\"x.mcom\" = \"0xS:echo\"");
-        let merged = local.with_shared(&first.to_toml()).unwrap();
+        let merged = with_shared(&local, &first.to_toml()).unwrap();
         assert_eq!((merged.threads, &merged.bus, &merged.data), (3, &local.bus, &local.data));
         assert_eq!((merged.routes.len(), merged.names.len()), (1, 0));
         assert_eq!(merged.journal.mode, JournalMode::WAL);
-        assert!(!merged.access_log && first.with_shared(&local.to_toml()).unwrap().access_log);
+        assert!(!merged.access_log && with_shared(&first, &local.to_toml()).unwrap().access_log);
         assert_eq!(shared_part(&first.to_toml()), shared_part(&parse(shared).to_toml()));
     }
 }

@@ -10,13 +10,12 @@ use url::Url;
 #[serde(try_from = "String")]
 pub struct WebOrigin(String);
 
-#[doc(hidden)]
-impl WebOrigin {
-    pub const ANY: &'static str = "*";
+/// The text of the [`WebOrigin`] that stands for all origins.
+pub const ANY_ORIGIN: &str = "*";
 
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
+/// Returns `origin` as a browser sends it, or [`ANY_ORIGIN`].
+pub fn origin_text(origin: &WebOrigin) -> &str {
+    &origin.0
 }
 
 impl TryFrom<String> for WebOrigin {
@@ -31,7 +30,7 @@ impl FromStr for WebOrigin {
     type Err = WebOriginError;
 
     fn from_str(text: &str) -> Result<Self, WebOriginError> {
-        if text == Self::ANY {
+        if text == ANY_ORIGIN {
             return Ok(Self(text.to_owned()));
         }
         let url = Url::parse(text).ok().filter(|url| url.has_host() && !text.contains('*'));

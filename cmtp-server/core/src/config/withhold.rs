@@ -135,7 +135,6 @@ impl WithheldPaths {
     }
 }
 
-#[doc(hidden)]
 impl Config {
     /// Adds the paths that `other` withholds at an API of the same name.
     pub(super) fn withhold_like(&mut self, other: &Self) {
@@ -152,19 +151,19 @@ impl Config {
             }
         }
     }
+}
 
-    /// Returns a line for each item of each API's lists, to compare two configurations.
-    pub fn withheld_items(&self) -> BTreeSet<String> {
-        let mut lines = BTreeSet::new();
-        for api in self.routes.iter().filter_map(api_of) {
-            let WithheldPaths { request, response, mcp, .. } = &api.withheld;
-            let mcp = mcp.as_ref().map_or("", McpEndpoint::as_str);
-            for (key, list) in [("request", request), ("response", response)] {
-                lines.extend(list.items().map(|item| format!("{} {key} {item} {mcp}", api.name)));
-            }
+/// Returns a line for each item of each API's lists, to compare two configurations.
+pub fn withheld_items(config: &Config) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for api in config.routes.iter().filter_map(api_of) {
+        let WithheldPaths { request, response, mcp, .. } = &api.withheld;
+        let mcp = mcp.as_ref().map_or("", McpEndpoint::as_str);
+        for (key, list) in [("request", request), ("response", response)] {
+            lines.extend(list.items().map(|item| format!("{} {key} {item} {mcp}", api.name)));
         }
-        lines
     }
+    lines
 }
 
 impl Withheld {

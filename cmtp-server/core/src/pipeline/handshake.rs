@@ -11,6 +11,7 @@ use cmtp_spec::{
     EntryFlags, EntryType, FieldIndex, JournalMode, LayerFlags, Status, Step, binding,
 };
 
+use crate::access::issuers::{fetch_count, wait_for_fetches_since};
 use crate::access::sessions::{
     Handshake, HandshakeMessage, HandshakeOutcome, HandshakeReply, SessionFault,
 };
@@ -110,13 +111,13 @@ pub(crate) async fn respond(
     target: SessionTarget,
     checked: Result<(), HandshakeRejection>,
 ) -> Result<(), Fault> {
-    let (issuers, fetch_count) = (&exchange.live.issuers, exchange.live.issuers.fetch_count());
+    let issuers = &exchange.live.issuers;
+    let fetches = fetch_count(issuers);
     let mut outcome = checked.and_then(|()| process(exchange, target));
     // [ISS-16] Retry after a key refresh, so that the first token under a new key is accepted too.
     let is_outside =
         |rejection: &HandshakeRejection| matches!(rejection.fault, SessionFault::Outside(_));
-    if outcome.as_ref().is_err_and(is_outside) && issuers.wait_for_fetches_since(fetch_count).await
-    {
+    if outcome.as_ref().is_err_and(is_outside) && wait_for_fetches_since(issuers, fetches).await {
         outcome = process(exchange, target);
     }
     match outcome {

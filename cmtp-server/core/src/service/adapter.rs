@@ -6,11 +6,10 @@ use cmtp_codec::{Fqmn, subject};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{BusAuth, Status};
 
-use crate::service::fields;
 use crate::service::plan::{
     Context, Endpoint, Handling, Plan, PlanRequest, Planner, Role, Running, Work,
 };
-use crate::service::{Reply, Service};
+use crate::service::{Service, check_reply, fields};
 use crate::telemetry::ClientSpan;
 
 /// A [`Service`] as a [`Planner`].
@@ -51,7 +50,7 @@ impl Work for &dyn Service {
         let parent = if call.subject.is_empty() { None } else { span };
         let span = ClientSpan::start(parent, "dispatch", call.origin, Some(call.time_left));
         Box::pin(async move {
-            let reply = service.call(call).await.and_then(Reply::checked);
+            let reply = service.call(call).await.and_then(check_reply);
             span.end(reply.as_ref().err());
             Ok(reply.into())
         })

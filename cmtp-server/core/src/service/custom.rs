@@ -25,7 +25,7 @@ use crate::service::Service;
 /// assert!(services.has("length") && services.has("echo") && !services.has("width"));
 /// ```
 #[derive(Clone, Default)]
-pub struct Services(#[doc(hidden)] pub BTreeMap<String, Arc<dyn Service>>);
+pub struct Services(BTreeMap<String, Arc<dyn Service>>);
 
 impl Services {
     /// Adds a service. If it has the name of a built-in service, such as `echo`, it replaces that
@@ -38,31 +38,33 @@ impl Services {
 
     /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
     pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name) || Self::BUILT_IN.contains(&name)
+        self.0.contains_key(name) || BUILT_IN_SERVICES.contains(&name)
     }
 }
 
-#[doc(hidden)]
-impl Services {
-    /// The names that every node has a service for.
-    pub const BUILT_IN: [&str; 11] = [
-        "echo",
-        "time",
-        "ticks",
-        "hello",
-        "whoami",
-        "state",
-        "registrar",
-        "log",
-        "audit",
-        "channels",
-        "assembly",
-    ];
-
-    /// Returns all names as a comma-separated list, for error messages.
-    pub fn names(&self) -> String {
-        let own = self.0.keys().map(String::as_str);
-        let names: Vec<_> = Self::BUILT_IN.into_iter().chain(own).collect();
-        names.join(", ")
-    }
+/// Returns the service that the program has added as `name`.
+pub fn custom_service(services: &Services, name: &str) -> Option<Arc<dyn Service>> {
+    services.0.get(name).cloned()
 }
+
+/// Returns all names as a comma-separated list, for error messages.
+pub fn service_names(services: &Services) -> String {
+    let own = services.0.keys().map(String::as_str);
+    let names: Vec<_> = BUILT_IN_SERVICES.into_iter().chain(own).collect();
+    names.join(", ")
+}
+
+/// The names that every node has a service for.
+pub const BUILT_IN_SERVICES: [&str; 11] = [
+    "echo",
+    "time",
+    "ticks",
+    "hello",
+    "whoami",
+    "state",
+    "registrar",
+    "log",
+    "audit",
+    "channels",
+    "assembly",
+];

@@ -189,7 +189,7 @@ pub(super) fn target_of(current: &Current, path: &str) -> Result<Fqmn, Problem> 
 }
 
 fn own_api(current: &Current) -> Result<&ApiName, Problem> {
-    let api = current.live.config.console.as_ref().map(|it| &it.api);
+    let api = current.live.config.console_api();
     api.ok_or_else(|| Problem::unavailable("the console is turned off"))
 }
 

@@ -29,7 +29,7 @@ impl Tab {
     pub(super) fn all(current: &Current) -> Vec<Self> {
         let config = &current.live.config;
         let apis = || config.api_names().cloned();
-        let looks = config.console.as_ref().map(|it| it.api.clone());
+        let looks = config.console_api().cloned();
         let routes = config.routes.iter().filter(|it| matches!(it.service(), Destination::Http(_)));
         let first =
             |it: &RouteConfig| ApiName::in_target(&it.target.to_string()).map(str::to_owned);

@@ -10,7 +10,7 @@ use cmtp_client_audit::archive::{Archive, ArchiveError, StoredRoster};
 use cmtp_codec::fleet::{Certificate, NodeState, RosterNode};
 use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Verified};
-use cmtp_server_core::config::Config;
+use cmtp_server_core::config::{Config, user_ids};
 use cmtp_server_store::log::{SignedTree, TransparencyLog};
 use cmtp_server_store::node_keys::{RootKey, join_fleet};
 
@@ -123,7 +123,7 @@ impl Membership {
                 stated.extend(stored.and_then(|it| Some((it.time, it.report.user_ids?))));
             }
             if let Some((_, previous)) = stated.iter().max() {
-                let checked = config.check_user_ids(previous);
+                let checked = user_ids::check(config, previous);
                 return checked.map_err(|error| UploadError::UserIds(Box::new(error)));
             }
         }

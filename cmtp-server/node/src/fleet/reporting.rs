@@ -7,7 +7,7 @@ use std::time::Instant;
 use cmtp_client_audit::archive::ArchiveError;
 use cmtp_codec::{Digest, Entry, PolicyFiles};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{ApiKey, Config};
+use cmtp_server_core::config::{ApiKey, Config, user_ids, withheld_items};
 use cmtp_server_store::clock;
 use cmtp_server_store::journal::Follower;
 use cmtp_server_store::node_keys::NodeKeys;
@@ -93,7 +93,7 @@ impl Node {
                 silence: pace,
                 blocks: state.blocks.map(|it| it.to_string()),
                 user_ids: (occasion == Occasion::Start || !is_waiting)
-                    .then(|| live.config.user_ids()),
+                    .then(|| user_ids::of(&live.config)),
                 removed,
                 unsearched: unsearched
                     .map(|(id, it)| (id.clone(), it.unsearched.clone()))
@@ -201,7 +201,7 @@ fn policy_digest(listing: &[u8]) -> Option<String> {
 }
 
 fn withheld_digest(config: &Config) -> String {
-    Digest::of(Vec::from_iter(config.withheld_items()).join("\n").as_bytes()).to_string()
+    Digest::of(Vec::from_iter(withheld_items(config)).join("\n").as_bytes()).to_string()
 }
 
 const ATTEMPTS: usize = 3;

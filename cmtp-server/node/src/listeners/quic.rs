@@ -183,9 +183,11 @@ impl Listener {
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "handshake failed");
-                        pipeline.unauthenticated.refusals.count(failure_reason(&error));
+                        pipeline.unauthenticated.count_failed_handshake(failure_reason(&error));
                     }
-                    Err(_elapsed) => pipeline.unauthenticated.refusals.count(Reason::Handshake),
+                    Err(_elapsed) => {
+                        pipeline.unauthenticated.count_failed_handshake(Reason::Handshake)
+                    }
                 }
             });
         }

@@ -14,9 +14,9 @@ use cmtp_server_builtin::samples;
 use cmtp_server_builtin::sessions::SessionService;
 use cmtp_server_builtin::state::State;
 use cmtp_server_builtin::team::TeamService;
-use cmtp_server_core::service::Services;
 use cmtp_server_core::service::adapter::Adapter;
 use cmtp_server_core::service::plan::{Endpoint, Role};
+use cmtp_server_core::service::{Services, custom_service};
 use cmtp_server_store::journal::Follower;
 
 /// A built-in service: its name in configured routes (`to = "local:NAME"`), its default targets,
@@ -82,7 +82,7 @@ impl Local {
 
     /// Looks up a service by its name in a route. Custom services take precedence.
     pub(crate) fn find(&self, name: &str) -> Option<Arc<Endpoint>> {
-        let own = self.own.0.get(name).cloned().map(|it| Adapter::of(it, Role::Plain));
+        let own = custom_service(&self.own, name).map(|it| Adapter::of(it, Role::Plain));
         let mut built_in = TABLE.iter().zip(&self.built_in);
         own.or_else(|| {
             built_in.find(|((built_in, ..), _)| *built_in == name).map(|(_, it)| it.clone())
@@ -98,10 +98,12 @@ impl Local {
 
 #[cfg(test)]
 mod tests {
+    use cmtp_server_core::service::BUILT_IN_SERVICES;
+
     use super::*;
 
     #[test]
     fn the_table_has_every_built_in_name() {
-        assert_eq!(Vec::from_iter(TABLE.iter().map(|(name, ..)| *name)), Services::BUILT_IN);
+        assert_eq!(Vec::from_iter(TABLE.iter().map(|(name, ..)| *name)), BUILT_IN_SERVICES);
     }
 }

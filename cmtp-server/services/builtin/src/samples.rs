@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Field;
-use cmtp_server_core::service::{Call, Reply, Segments, Service, arguments, number};
+use cmtp_server_core::service::{Call, Reply, Segments, Service, arguments, lines_reply, number};
 use cmtp_server_store::clock;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Status};
@@ -21,7 +21,7 @@ pub struct Sample {
 pub const ECHO: Sample = Sample { reply: echo, about: "returns the body, or the arguments" };
 pub const HELLO: Sample = Sample { reply: hello, about: "greets the first argument" };
 pub const TICKS: Sample = Sample {
-    reply: |call| ticks(call.args()).map(Reply::lines),
+    reply: |call| ticks(call.args()).map(lines_reply),
     about: "the node's clock, line by line; arguments: lines, milliseconds between them",
 };
 pub const TIME: Sample =

@@ -79,7 +79,7 @@ impl BodyRule {
 impl ApiMapper {
     pub(super) fn new(settings: &ApiSettings, http: &HttpRoute, metrics: &UpstreamMetrics) -> Self {
         let is_local = http.servers().all(HttpServer::is_local);
-        let base_path = http.path.trim_end_matches('/').to_owned();
+        let base_path = http.path().trim_end_matches('/').to_owned();
         let mut api = Api::new(settings, &metrics.skipped_values);
         api.takes_opaque_paths = settings.checks_credentials
             && base_path.is_empty()

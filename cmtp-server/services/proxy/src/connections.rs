@@ -84,11 +84,11 @@ impl Connections {
         pattern: &str,
         metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
-        let UpstreamSettings { health, is_http2, .. } = &route.upstreams;
+        let UpstreamSettings { health, is_http2, .. } = route.upstreams();
         let version = if *is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         // Only the route's first service is checked, because a prefix's service may lack the health path.
         let check = match health {
-            Some(path) if servers == route.services[0] => {
+            Some(path) if servers == route.services()[0] => {
                 Some(Check { path: Some(path.clone()), version })
             }
             _ => None,
@@ -99,7 +99,7 @@ impl Connections {
             metrics.add(api, &name, |meters| Group::new(server, pattern, meters, check.clone()))
         });
         Ok(Self {
-            settings: route.upstreams.clone(),
+            settings: route.upstreams().clone(),
             groups: groups.collect(),
             turn: AtomicUsize::new(0),
             sessions: AtomicU8::new(0),

@@ -209,8 +209,8 @@ impl HttpService {
             Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value))
         });
         let credentials = Vec::from_iter(credentials);
-        let is_external = http.api.as_ref().is_some_and(|api| api.is_external);
-        let sent = SentSecrets::of(&credentials, http.api.as_ref());
+        let is_external = http.api_settings().is_some_and(|api| api.is_external);
+        let sent = SentSecrets::of(&credentials, http.api_settings());
         let by_secret = |secret: String| {
             Signer::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), node)
         };
@@ -219,22 +219,21 @@ impl HttpService {
             secret => secret.map(by_secret),
         };
         let name = ascii(&route.target.to_string()).into_owned();
-        let filter = match &http.api {
+        let filter = match http.api_settings() {
             Some(api) => HeaderFilter::of_api(api, route.headers.clone(), signer.is_some()),
             None => HeaderFilter::Target { listed: route.headers.clone() },
         };
-        let api = http.api.as_ref().map(|api| ApiMapper::new(api, http, metrics));
+        let api = http.api_settings().map(|api| ApiMapper::new(api, http, metrics));
         Ok(Self {
             node,
             mapper: RequestMapper::new(&route.target, http),
             sessions: http
-                .api
-                .as_ref()
+                .api_settings()
                 .filter(|api| api.mcp.is_some())
                 .map(|api| SessionKey::new(keys, &api.name)),
-            other_endpoints: config.endpoints_behind(http),
+            other_endpoints: SharedEndpoint::all_behind(config, http),
             credentials,
-            adds_key: http.adds_key,
+            adds_key: http.adds_key(),
             duplex: DuplexRoute {
                 is_signed: signer.is_some(),
                 takes_uploads: http.takes_uploads(),
@@ -243,10 +242,10 @@ impl HttpService {
             signer,
             responses: ResponseReader {
                 filter,
-                path: http.path.clone(),
+                path: http.path().to_owned(),
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
-                drops_trailers: http.upstreams.drops_trailers,
+                drops_trailers: http.upstreams().drops_trailers,
                 allows_compression: http.send.contains_key(ACCEPT_ENCODING.as_str()),
                 is_external,
                 sent,

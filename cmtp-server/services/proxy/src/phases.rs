@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cmtp_codec::input::InputLength;
 use cmtp_server_core::service::input::Input;
 use cmtp_server_core::service::plan::{Context, Extras, Outcome, Running, Work};
-use cmtp_server_core::service::{Call, Reply};
+use cmtp_server_core::service::{Call, Reply, check_reply};
 use cmtp_server_core::telemetry::ClientSpan;
 use cmtp_server_core::upstream::trace::name_span;
 use cmtp_server_store::refusal::Refusal;
@@ -225,7 +225,7 @@ impl HttpCall<'_> {
         if let Some(mcp) = &self.mcp {
             mcp.bind(exchange.response.headers_mut());
         }
-        responses.read(exchange, info, budget, extras).await.and_then(Reply::checked)
+        responses.read(exchange, info, budget, extras).await.and_then(check_reply)
     }
 
     /// Explains a gRPC call's error.

@@ -60,7 +60,7 @@ impl RequestMapper {
         let pattern = pattern.to_string();
         let fixed = pattern.split(':').take_while(|element| !["*", "**"].contains(element));
         // An API's base path is added after the request is authorized.
-        let path = if http.api.is_some() { "/".to_owned() } else { http.path.clone() };
+        let path = if http.api().is_some() { "/".to_owned() } else { http.path().to_owned() };
         Self { path, fixed: fixed.count(), methods: http.methods.clone() }
     }
 

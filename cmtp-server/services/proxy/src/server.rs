@@ -164,10 +164,10 @@ impl Server {
         route: &HttpRoute,
         servers: &[HttpServer],
     ) -> Result<Vec<Self>, HttpRouteError> {
-        let settings = &route.upstreams.tls;
+        let settings = &route.upstreams().tls;
         let is_tls = route.bus_auth() == BusAuth::HTTPS;
         let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
-        let is_external = route.api.as_ref().is_some_and(|api| api.is_external);
+        let is_external = route.api_settings().is_some_and(|api| api.is_external);
         let uses = if is_external { optional_proxy() } else { ProxyUse::Never };
         let open = |server| {
             let server = Self::new(server, tls.as_ref(), settings.server_name())?;

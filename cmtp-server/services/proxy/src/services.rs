@@ -24,8 +24,8 @@ impl Services {
         metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
         let mut all = Vec::new();
-        for servers in &route.services {
-            let same = route.services.iter().zip(&all).find(|(earlier, _)| *earlier == servers);
+        for servers in route.services() {
+            let same = route.services().iter().zip(&all).find(|(earlier, _)| *earlier == servers);
             all.push(match same {
                 Some((_, connections)) => Arc::clone(connections),
                 None => Arc::new(Connections::open(route, servers, pattern, metrics)?),

@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use bytes::BytesMut;
 use cmtp_codec::http::Headers;
-use cmtp_server_core::service::Reply;
 use cmtp_server_core::service::input::Input;
 use cmtp_server_core::service::plan::Extras;
+use cmtp_server_core::service::{Reply, check_reply};
 use cmtp_server_core::upstream::fields::bad;
 use cmtp_server_core::upstream::headers::HeaderFilter;
 use cmtp_server_store::refusal::{Refusal, headers_too_large};
@@ -90,7 +90,7 @@ impl Handshake {
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
         extras.secrets = secrets;
         let reply = Reply { fields, segments: Some(segments), ..Reply::empty(Status::OK) };
-        Ok(Reply { status: Status::SWITCHING_PROTOCOLS, ..reply.checked()? })
+        Ok(Reply { status: Status::SWITCHING_PROTOCOLS, ..check_reply(reply)? })
     }
 }
 

@@ -22,6 +22,7 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::Https;
 use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys};
+use cmtp_server_core::config::withhold_at_added_apis;
 use cmtp_server_core::telemetry::Spans;
 use cmtp_server_node::archive::ArchiveState;
 use cmtp_spec::limits;
@@ -254,7 +255,7 @@ impl Serve {
                 format!("--api {name} (for other settings, use a [[route]] in --config)")
             })?;
         }
-        config.withhold_at_added_apis(&self.withhold).context("--withhold")?;
+        withhold_at_added_apis(&mut config, &self.withhold).context("--withhold")?;
         self.https.apply(&mut config)?;
         // [ARC-17] A witness that has seen the copy's log would keep the real node from starting.
         if ArchiveState::of(&config.data).is_test() {

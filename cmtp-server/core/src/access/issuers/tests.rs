@@ -784,7 +784,7 @@ async fn reopening_adds_new_issuers() {
     );
     let old = Issuers::open(&before).unwrap();
     assert_eq!(old.names().collect::<Vec<_>>(), ["corp"]);
-    let new = old.reopen(&more).unwrap();
+    let new = super::reopen_issuers(&old, &more).unwrap();
     assert_eq!(new.names().collect::<Vec<_>>(), ["corp", "x"]);
     // The existing issuer retains its keys; the new one has none yet.
     assert!(std::sync::Arc::ptr_eq(&old.oidc[0].source, &new.oidc[0].source));

@@ -21,12 +21,9 @@ impl Refusals {
     pub fn take(&self) -> Vec<(Reason, u64)> {
         std::mem::take(&mut *self.0.lock()).into_iter().collect()
     }
-}
 
-#[doc(hidden)]
-impl Refusals {
     /// Counts one rejection.
-    pub fn count(&self, reason: Reason) {
+    pub(crate) fn count(&self, reason: Reason) {
         let mut counts = self.0.lock();
         let count = counts.entry(reason).or_default();
         *count = count.saturating_add(1);

@@ -18,7 +18,7 @@ use futures::StreamExt;
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 
-use crate::config::RouteConfig;
+use crate::config::{RouteConfig, nats_subject};
 use crate::upstream::nats::plain::CallerSigner;
 use crate::upstream::nats::{ERROR_CODE, ERROR_TEXT};
 
@@ -238,7 +238,7 @@ pub(super) async fn serve(
 fn digest(route: &RouteConfig, actors: &[PublicKey]) -> Digest {
     // NUL is a safe separator: patterns and subjects contain no control characters.
     let mut text = format!("{}\0", route.target).into_bytes();
-    text.extend(route.subject().unwrap_or_default().as_bytes());
+    text.extend(nats_subject(route).unwrap_or_default().as_bytes());
     text.extend([0, u8::from(route.serves_writes), route.bus_auth.0]);
     actors.iter().for_each(|actor| text.extend(actor.0));
     Digest::of(&text)

@@ -16,14 +16,16 @@ use hyper::header::HeaderMap;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
-use crate::config::{ApiSettings, Config, Destination, NamedSubjects, RouteConfig, api_of};
+use crate::config::{
+    ApiSettings, Config, Destination, NamedSubjects, RouteConfig, api_of, nats_subject,
+};
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
 use crate::service::plan::{
     CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, PlanRequest, Planner,
     Running, Work,
 };
-use crate::service::{Call, Reply};
+use crate::service::{Call, Reply, check_reply};
 use crate::telemetry::ClientSpan;
 use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
@@ -70,9 +72,9 @@ impl Plain {
     pub fn new(bus: &Bus, route: &RouteConfig, config: &Config, skipped: &SkippedValues) -> Self {
         Self {
             requester: Requester::new(bus, route),
-            subject: route.subject().map(str::to_owned),
+            subject: nats_subject(route).map(str::to_owned),
             api: api_of(route)
-                .zip(route.subject())
+                .zip(nats_subject(route))
                 .map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
             of_others: config.subjects_of_others(route),
             headers: NatsHeaders::new(route),
@@ -243,8 +245,8 @@ impl NatsRequest<'_> {
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
         extras.secrets = secrets;
         let Some(error) = error else {
-            return Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) }
-                .checked();
+            let reply = Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) };
+            return check_reply(reply);
         };
         let is_write = call.target.is_write();
         // [NAT-4] The server sets status lines too, so the operator's guarantee does not cover them.

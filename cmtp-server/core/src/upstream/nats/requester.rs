@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::config::{Destination, RouteConfig};
+use crate::config::{Destination, RouteConfig, nats_subject};
 use crate::upstream::nats::Bus;
 use crate::upstream::nats::acknowledgement::{Acknowledgement, StoredMessage, is_stored_during};
 use crate::upstream::nats::failure::RequestFailure;
@@ -62,7 +62,7 @@ impl Requester {
         if is_layered {
             bus.links.endpoint.require_keys();
         }
-        let name = match route.subject() {
+        let name = match nats_subject(route) {
             Some(prefix) if route.api().is_some() => format!("{prefix}.>"),
             Some(subject) => subject.to_owned(),
             None => route.target.to_string(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use cmtp_base::pem::{CertificateError, ReadFile};
 use cmtp_base::text;
 use cmtp_codec::Digest;
-use cmtp_server_core::config::{CERTIFICATES, HttpsSettings};
+use cmtp_server_core::config::{CERTIFICATES, HttpsSettings, acme_directory};
 use cmtp_server_store::node_keys::NodeKeys;
 use data_encoding::BASE64URL_NOPAD;
 use instant_acme::{
@@ -65,7 +65,7 @@ pub(crate) struct Issuer<'a> {
 impl Authority {
     /// Returns the authority that `https` names, if there is one.
     pub(crate) fn of(https: &HttpsSettings, data: &Path, keys: &NodeKeys) -> Option<Self> {
-        let url = https.acme_directory()?;
+        let url = acme_directory(https)?;
         let digest = Digest::of(&[&keys.derived("acme"), url.as_bytes()].concat()).to_string();
         Some(Self {
             url: url.to_owned(),

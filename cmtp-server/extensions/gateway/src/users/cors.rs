@@ -6,7 +6,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client_core::in_process::ErrorWord;
 use cmtp_client_door::{Problem, is_same_origin, is_websocket};
-use cmtp_server_core::config::WebOrigin;
+use cmtp_server_core::config::{ANY_ORIGIN, WebOrigin, origin_text};
 
 use crate::users::headers::remove_all;
 
@@ -37,13 +37,13 @@ impl Cors {
                 || headers.get(header::HOST).is_some_and(|host| is_same_origin(text_of(origin), &own(host)))
         };
         let is_listed =
-            |origin| origins.iter().any(|listed| is_same_origin(listed.as_str(), origin));
+            |origin| origins.iter().any(|listed| is_same_origin(origin_text(listed), origin));
         match headers.get(header::ORIGIN).filter(|origin| !is_own(origin)) {
             None if origins.is_empty() => Self::Off,
             None => Self::SameOrigin,
             Some(origin) if is_listed(text_of(origin)) => Self::Allowed(origin.clone()),
-            Some(_) if origins.iter().any(|it| it.as_str() == ANY) => {
-                Self::Allowed(HeaderValue::from_static(ANY))
+            Some(_) if origins.iter().any(|it| origin_text(it) == ANY_ORIGIN) => {
+                Self::Allowed(HeaderValue::from_static(ANY_ORIGIN))
             }
             Some(_) => Self::Forbidden,
         }
@@ -76,7 +76,7 @@ impl Cors {
     /// CORS gets them, except in a WebSocket, to which CORS does not apply.
     fn check_credentials(&self, request: &Request) -> Result<(), Problem> {
         let is_unlisted = match self {
-            Self::Allowed(origin) => origin == ANY,
+            Self::Allowed(origin) => origin == ANY_ORIGIN,
             Self::LeftToApi => is_websocket(request.extensions()),
             Self::Off | Self::SameOrigin | Self::Forbidden | Self::Unchecked => false,
         };
@@ -101,7 +101,7 @@ impl Cors {
     /// Otherwise the door permits a request without cookies, and the service decides on its response.
     pub(crate) fn left_to_api(request: &Request, allows_anonymous: bool) -> Self {
         match preflight_method(request).is_some() && !allows_anonymous {
-            true => Self::Allowed(HeaderValue::from_static(ANY)),
+            true => Self::Allowed(HeaderValue::from_static(ANY_ORIGIN)),
             false => Self::LeftToApi,
         }
     }
@@ -126,7 +126,7 @@ impl Cors {
         if let Ok(names) = HeaderValue::try_from(names.collect::<Vec<_>>().join(", ")) {
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, names);
         }
-        if origin != ANY {
+        if origin != ANY_ORIGIN {
             headers
                 .insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
@@ -161,7 +161,6 @@ fn preflight_method(request: &Request) -> Option<&HeaderValue> {
     request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-const ANY: &str = WebOrigin::ANY;
 const PREFLIGHT_SECONDS: u32 = 600;
 /// The schemes of `Authorization` that a browser adds by itself.
 const BROWSER_SCHEMES: [&str; 4] = ["basic", "digest", "negotiate", "ntlm"];

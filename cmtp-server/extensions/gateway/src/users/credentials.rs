@@ -13,7 +13,10 @@ use cmtp_client_core::in_process::ErrorWord;
 use cmtp_client_door::Problem;
 use cmtp_codec::Digest;
 use cmtp_codec::http::{Attribution, DoorUser};
-use cmtp_server_core::access::issuers::{Audiences, Bearer, BearerError, IssuerOpenError, Issuers};
+use cmtp_server_core::access::issuers::{
+    Audiences, Bearer, BearerError, IssuerOpenError, Issuers, fetch_count, reopen_issuers,
+    wait_for_fetches_since,
+};
 use cmtp_server_core::config::{ApiKey, ApiKeyFile, Config};
 use cmtp_server_core::telemetry::AccessRecord;
 use cmtp_server_node::key_history::KeyHistory;
@@ -330,7 +333,8 @@ impl Authenticator {
 
     /// Replaces the identity providers with those of `config`.
     pub(crate) fn reload_issuers(&self, config: &Config) -> Result<(), IssuerOpenError> {
-        let issuers = Arc::clone(&self.issuers.borrow()).reopen(config)?;
+        let old = Arc::clone(&self.issuers.borrow());
+        let issuers = reopen_issuers(&old, config)?;
         self.issuers.send_replace(Arc::new(issuers));
         Ok(())
     }
@@ -410,7 +414,7 @@ impl Authenticator {
         let is_current = |known: &KnownToken| {
             now() < known.until
                 // [ISS-28] A fetch may have withdrawn the token's key.
-                && known.fetches == issuers.fetch_count()
+                && known.fetches == fetch_count(&issuers)
                 && matches!(&known.identity.credential, Credential::Token { issuers: own, .. } if Arc::ptr_eq(own, &issuers))
         };
         let known = self.tokens.get(&digest);
@@ -425,12 +429,12 @@ impl Authenticator {
             stranger.wait_to_verify().await?;
         }
         let now = now();
-        let fetches = issuers.fetch_count();
+        let fetches = fetch_count(&issuers);
         let audiences = self.audiences();
         let mut verified = issuers.verify_bearer(token, &audiences, now);
         // The provider may have replaced its keys.
         if matches!(verified, Err(BearerError::NoKeys | BearerError::Invalid(_)))
-            && issuers.wait_for_fetches_since(fetches).await
+            && wait_for_fetches_since(&issuers, fetches).await
         {
             verified = issuers.verify_bearer(token, &audiences, now);
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, KeyList, Mark, PolicyFiles, Verified};
 use cmtp_server_core::config::{
-    ApiKeysByApi, Config, ConfigError, PEERS, api_keys_of, shared_part, with_api_keys,
+    ApiKeysByApi, Config, ConfigError, PEERS, api_keys_of, shared_part, with_api_keys, with_shared,
 };
 use cmtp_server_node::NodeError;
 use cmtp_server_node::epoch::SharedSettings;
@@ -320,7 +320,7 @@ impl Admin {
 }
 
 fn api_keys_in(settings: &SharedSettings) -> Result<ApiKeysByApi, ConfigError> {
-    let mut config = Config::default().with_shared(&settings.config)?;
+    let mut config = with_shared(&Config::default(), &settings.config)?;
     let mut keys = config.api_keys.take().unwrap_or_default();
     for api in config.listener_apis() {
         keys.entry(api.to_string()).or_default();

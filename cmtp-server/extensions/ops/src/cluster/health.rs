@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_server_core::config::{Config, LOG};
+use cmtp_server_core::config::{Config, LOG, with_shared, withheld_items};
 use cmtp_server_node::archive::ArchiveState;
 use cmtp_server_node::listeners::monitoring::Pages;
 use cmtp_server_node::warnings::WarningSubject;
@@ -20,10 +20,10 @@ use crate::cluster::member::MemberState;
 impl MemberState {
     /// Returns a warning if another leader would store content that this member's own file withholds.
     fn withholding_warning(&self) -> Option<String> {
-        let own = Some(self.standby.local.withheld_items()).filter(|it| !it.is_empty())?;
+        let own = Some(withheld_items(&self.standby.local)).filter(|it| !it.is_empty())?;
         let entry = self.standby.replica.note(EntryType::CONFIG).ok().flatten()?;
-        let shared = Config::default().with_shared(&String::from_utf8_lossy(&entry)).ok()?;
-        (!own.is_subset(&shared.withheld_items())).then(|| NOT_WITHHELD.to_owned())
+        let shared = with_shared(&Config::default(), &String::from_utf8_lossy(&entry)).ok()?;
+        (!own.is_subset(&withheld_items(&shared))).then(|| NOT_WITHHELD.to_owned())
     }
 
     /// Returns the reason why a member that does not serve has no leader to relay to, if any.

@@ -10,7 +10,7 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::log::{NoteKind, NoteSigner};
 use cmtp_server_builtin::consensus::cosigner_name;
-use cmtp_server_core::config::{Config, shared_part};
+use cmtp_server_core::config::{Config, shared_part, with_shared};
 use cmtp_server_core::service::Services;
 use cmtp_server_node::Node;
 use cmtp_server_node::backup::is_copy;
@@ -334,7 +334,7 @@ impl MemberState {
             Some(entry) => String::from_utf8_lossy(&entry).into_owned(),
             None => local.to_toml(),
         };
-        local.with_shared(&text).map_err(io::Error::other)
+        with_shared(local, &text).map_err(io::Error::other)
     }
 
     /// Returns the current leadership, if this member serves.

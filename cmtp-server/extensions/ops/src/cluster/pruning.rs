@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cmtp_codec::Digest;
 use cmtp_server_builtin::evidence::retention::{PruneRules, keep_pruned};
-use cmtp_server_core::config::Config;
+use cmtp_server_core::config::{Config, with_shared};
 use cmtp_server_node::recovery::NodeNotes;
 use cmtp_server_node::warnings::WarningSubject;
 use cmtp_spec::EntryType;
@@ -52,7 +52,7 @@ impl MemberState {
             })
         });
         let Some((seal, note)) = read.await? else { return Ok(None) };
-        let config = self.standby.local.with_shared(&String::from_utf8_lossy(&note));
+        let config = with_shared(&self.standby.local, &String::from_utf8_lossy(&note));
         Ok(Some((seal, PruneRules::of(&config.map_err(io::Error::other)?))))
     }
 }

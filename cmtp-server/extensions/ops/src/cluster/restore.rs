@@ -25,7 +25,9 @@ use cmtp_client_audit::archive::{Archive, NodeArchive};
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::team::{Change, MemberState};
 use cmtp_codec::{Mark, PublicKey};
-use cmtp_server_core::config::{ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, PEERS};
+use cmtp_server_core::config::{
+    ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, PEERS, archive_at,
+};
 use cmtp_server_node::archive::{ArchiveState, ArchivedSecrets};
 use cmtp_server_node::backup::files::{chown_tree, copy_dir};
 use cmtp_server_node::backup::{BackedUp, copy_data, mark_as_copy};
@@ -168,7 +170,7 @@ pub fn restore_from_archive(
         Some(configured) => configured,
         None => {
             let keys = Archive::find_keys(&url, root.public()).map_err(AuditError::from)?;
-            ArchiveSettings::new(url, keys)
+            archive_at(url, keys)
         }
     };
     let options = RestoreOptions { archive: Some(settings), is_archive_found, ..options.clone() };

@@ -64,11 +64,11 @@ impl MemberState {
 fn named_services(route: &RouteConfig) -> Vec<(String, &[HttpServer])> {
     let Destination::Http(http) = route.service() else { return Vec::new() };
     let target = &route.target;
-    let prefixes = http.api.iter().flat_map(|it| &it.prefixes);
+    let prefixes = http.api_settings().into_iter().flat_map(|it| &it.prefixes);
     let names = prefixes.map(|it| format!("{target} at {}", it.path));
     iter::once(target.to_string())
         .chain(names)
-        .zip(http.services.iter().map(Vec::as_slice))
+        .zip(http.services().iter().map(Vec::as_slice))
         .collect()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Entry;
-use cmtp_server_core::service::{Call, Reply, Segments, Service, arguments, number};
+use cmtp_server_core::service::{Call, Reply, Segments, Service, arguments, lines_reply, number};
 use cmtp_server_store::journal::{EntryBytes, Follower};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{EntryType, Opcode, Status, limits};
@@ -48,7 +48,7 @@ impl Audit {
 
 impl Service for Audit {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let reply = self.lines(call.args()).map(Reply::lines);
+        let reply = self.lines(call.args()).map(lines_reply);
         async { reply }.boxed()
     }
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_server_core::service::fields::{GROUP, VERB, number, text};
 use cmtp_server_core::service::order::{View, key, unreadable, written_target};
-use cmtp_server_core::service::{Call, Reply};
+use cmtp_server_core::service::{Call, Reply, lines_reply};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::pool::{Account, Portion};
 use cmtp_spec::Opcode;
@@ -118,9 +118,7 @@ impl Groups {
             self.store.changed(&group.channel);
         }
         let member = Member::join(self, group, concurrency, budget.account());
-        Ok(Reply::lines(
-            self.store.lines().send(stream::try_unfold(member, Member::events), budget),
-        ))
+        Ok(lines_reply(self.store.lines().send(stream::try_unfold(member, Member::events), budget)))
     }
 
     /// Streams the dead letters of a group, each with its reason.
@@ -137,7 +135,7 @@ impl Groups {
                 Ok(Some((vec![letter], dead.sequence + 1)))
             }
         });
-        Reply::lines(self.store.lines().send(letters, budget))
+        lines_reply(self.store.lines().send(letters, budget))
     }
 
     async fn dead_letter(

@@ -2,7 +2,7 @@
 
 use cmtp_codec::{Field, Layer};
 use cmtp_server_core::service::fields::text;
-use cmtp_server_core::service::{Reply, Segments};
+use cmtp_server_core::service::{Reply, Segments, lines_reply};
 use cmtp_server_store::clock::text_of;
 use cmtp_server_store::journal::Follower;
 use cmtp_server_store::refusal::Refusal;
@@ -84,7 +84,7 @@ impl EventHistory<'_> {
 
 impl StartFields {
     pub(super) fn reply(self, lines: Segments) -> Reply {
-        let mut reply = Reply::lines(lines);
+        let mut reply = lines_reply(lines);
         reply.fields.extend(self.0);
         reply
     }

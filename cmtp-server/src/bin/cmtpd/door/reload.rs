@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use cmtp_client::{Existing, write_whole};
 use cmtp_server::Config;
+use cmtp_server_core::config::user_ids;
 use cmtp_server_gateway::standalone::SharedDoor;
 use tokio::signal::unix::Signal;
 use tokio::time::timeout;
@@ -66,7 +67,7 @@ pub(super) async fn check_user_ids(
         stored => stored.ok().and_then(|it| serde_json::from_slice(&it).ok()),
     };
     // Without a readable file, every provider counts as new.
-    if let Err(error) = config.check_user_ids(&previous.unwrap_or_default())
+    if let Err(error) = user_ids::check(config, &previous.unwrap_or_default())
         && door.may_have_removals().await
     {
         return Err(error.into());
@@ -77,7 +78,7 @@ pub(super) async fn check_user_ids(
 /// Stores the forms of users' IDs that are now in use, unless they are unchanged.
 pub(super) fn store_user_ids(config: &Config, directory: &Path) -> anyhow::Result<()> {
     let file = directory.join(USER_IDS);
-    let text = serde_json::to_vec(&config.user_ids())?;
+    let text = serde_json::to_vec(&user_ids::of(config))?;
     if fs::read(&file).is_ok_and(|stored| stored == text) {
         return Ok(());
     }

@@ -4,6 +4,7 @@ use cmtp_client::policy::Policies;
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiUrl, McpEndpoint};
 use cmtp_server::Config;
+use cmtp_server_core::config::lists_path;
 
 /// A path of an API that has `mcp`.
 pub(super) struct McpPath<'a> {
@@ -25,7 +26,7 @@ impl<'a> McpPath<'a> {
             api: api.as_str(),
             endpoint,
             path: path.to_owned(),
-            is_listed: config.lists_path(api, path),
+            is_listed: lists_path(config, api, path),
         })
     }
 

@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use cmtp_server::cluster::{ClientPort, ClusterError, Joiner, Member, MemberConfig};
 use cmtp_server::https::Https;
 use cmtp_server::{Config, JournalOpenError, NodeError, Services};
+use cmtp_server_core::config::keys_that_need_restart;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
@@ -163,7 +164,7 @@ fn compare(
     let config = options.config()?;
     config.check()?;
     report.errors.extend(difference(options, member, &config));
-    let mut keys = started.keys_that_need_restart(&config);
+    let mut keys = keys_that_need_restart(started, &config);
     // A single node reloads these, but a member has them for itself.
     let own = [
         ("bus", started.bus == config.bus),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_server::{Config, Node};
+use cmtp_server_core::config::keys_that_need_restart;
 use cmtp_server_store::test_hooks;
 use tokio::time::timeout;
 
@@ -34,7 +35,7 @@ pub(super) async fn apply(options: &Serve, started: &Config, node: &Node) -> Rep
                 tracing::error!(error, "{PREPARE_FAILED}");
                 report.errors.push(format!("{PREPARE_FAILED}: {error}"));
             }
-            for key in started.keys_that_need_restart(&config) {
+            for key in keys_that_need_restart(started, &config) {
                 tracing::warn!(
                     key,
                     "this setting has changed, but takes effect only after a restart"

@@ -13,7 +13,9 @@ use serde_json::json;
 use super::forge::{Forge, Secret, jwk_of};
 use super::verify;
 use crate::access::issuers::source::{FetchSchedule, FetchState, Source, load};
-use crate::access::issuers::{Issuer, IssuerError, Issuers, KeySetError};
+use crate::access::issuers::{
+    Issuer, IssuerError, Issuers, KeySetError, fetch_count, wait_for_fetches_since,
+};
 use crate::config::{Config, KeySource};
 
 /// A response of the mock server.
@@ -219,9 +221,9 @@ fn drops_outdated_keys_until_a_fetch_succeeds() {
 /// Verifies a token as a login does: if it fails and triggers a fetch, verifies it again.
 fn log_in(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let fetches = issuers.fetch_count();
+    let fetches = fetch_count(issuers);
     match check(issuers, seed, kid) {
-        Err(_) if runtime.block_on(issuers.wait_for_fetches_since(fetches)) => {
+        Err(_) if runtime.block_on(wait_for_fetches_since(issuers, fetches)) => {
             check(issuers, seed, kid)
         }
         result => result,

@@ -10,7 +10,7 @@ use cmtp_base::files::{Existing, directory_of, write_whole};
 use cmtp_client_audit::archive::NodeArchive;
 use cmtp_server_core::config::{
     ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, MINED, MINED_LOST,
-    stored_table,
+    named_files, stored_table,
 };
 use cmtp_server_node::archive::ArchivedSecrets;
 use cmtp_server_node::backup::files::{copy_dir, create_private_dir};
@@ -153,7 +153,8 @@ fn gaps(mut table: toml::Table) -> Vec<String> {
     table.remove("bus");
     match Config::from_toml(&table.to_string()) {
         Ok(mut config) => {
-            let mut files = Vec::from_iter(config.files().map(|it| it.display().to_string()));
+            let mut files =
+                Vec::from_iter(named_files(&mut config).map(|it| it.display().to_string()));
             files.sort();
             files.dedup();
             gaps.extend((!files.is_empty()).then(|| {

@@ -10,7 +10,7 @@ use std::{io, mem};
 use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Expiry, Hidden, Record};
 use cmtp_journal::{DamagedFile, Gap, Item, OpenMessages, Remains};
-use cmtp_server_core::config::RetentionSettings;
+use cmtp_server_core::config::{RETENTION_AGE_MIN, RetentionSettings};
 use cmtp_server_core::service::order::View;
 use cmtp_server_store::clock::micros;
 use cmtp_server_store::index::Row;
@@ -99,7 +99,7 @@ impl Sweep {
     /// Returns the time of the newest entry that may expire.
     pub(super) fn until(&self) -> u64 {
         let age = self.settings.age.filter(|_| self.settings.versions.is_none());
-        self.before(age.unwrap_or_default().max(RetentionSettings::AGE_MIN))
+        self.before(age.unwrap_or_default().max(RETENTION_AGE_MIN))
     }
 
     /// Reads the next file.
