@@ -12,7 +12,7 @@ mod local_console;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -31,9 +31,9 @@ use cmtp_server_gateway::listener::frontend::Frontend;
 use cmtp_server_gateway::listener::self_signed;
 use cmtp_server_gateway::listener::tls::Tls;
 use cmtp_server_node::Node;
-use cmtp_server_node::listeners::monitoring::{Http, Pages};
+use cmtp_server_node::listeners::monitoring::{Http, Pages, map_pages};
 use cmtp_server_node::warnings::ListenerReport;
-use cmtp_server_ops::cluster::Member;
+use cmtp_server_ops::cluster::{Member, check_certificate_with, leading_node, shared_config};
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::test_hooks;
 use futures::future::BoxFuture;
@@ -86,11 +86,12 @@ impl Https {
         if config.https.as_ref().is_some_and(|https| https.cert.is_none() && !https.plain) {
             return Err(HttpsError::MemberCertificate);
         }
-        let mut https = Self::new(InProcess::new(member.leading_node()), config, read_file)?;
-        https.shared_config = Some(Box::new(member.shared_config()));
+        let mut https = Self::new(InProcess::new(leading_node(member)), config, read_file)?;
+        https.shared_config = Some(Box::new(shared_config(member)));
         let certificates = Arc::clone(&https.tls.certificates);
-        member
-            .check_certificate_with(move |hosts| Some(certificates.defect_for(hosts)?.to_string()));
+        check_certificate_with(member, move |hosts| {
+            Some(certificates.defect_for(hosts)?.to_string())
+        });
         Ok(Arc::new(https))
     }
 
@@ -222,7 +223,9 @@ impl Https {
 
     /// Adds the listener's health and metrics to the node's endpoints.
     pub fn report_to(&self, http: Http) -> Http {
-        http.map_pages(|node| Arc::new(WithListener { node, frontend: Arc::clone(&self.frontend) }))
+        map_pages(http, |node| {
+            Arc::new(WithListener { node, frontend: Arc::clone(&self.frontend) })
+        })
     }
 
     /// Tells a follower the cluster's host names, which its certificate must keep. Never returns.
@@ -254,7 +257,7 @@ impl Https {
                     applied = live;
                     self.tls.retry_orders();
                 }
-                current.node.set_listener_report(self.report());
+                self.report().publish(&current.node);
             }
             sleep(INTERVAL).await;
             test_hooks::delay_task().await;
@@ -272,14 +275,6 @@ impl Https {
         let trouble = self.frontend.own_trouble().filter(is_new);
         warnings.extend(trouble);
         ListenerReport { rejected, warnings }
-    }
-}
-
-#[doc(hidden)]
-impl Https {
-    /// Returns the place of [`Self::self_signed`] in a data directory. The file need not exist.
-    pub fn self_signed_in(data: &Path) -> PathBuf {
-        self_signed::path(data)
     }
 }
 

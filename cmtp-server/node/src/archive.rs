@@ -26,6 +26,7 @@ pub use crate::archive::api_keys::NewestGroups;
 use crate::archive::reporter::Reporter;
 pub use crate::archive::secrets::ArchivedSecrets;
 pub use crate::archive::secrets::SingleReport;
+pub use crate::archive::start::{check_identity, compare_epoch_with_archive, compare_with_archive};
 pub use crate::archive::state::ArchiveState;
 use crate::archive::tasks::TaskObjects;
 use crate::fleet::{Membership, Occasion};
@@ -420,13 +421,10 @@ impl Node {
     }
 }
 
-#[doc(hidden)]
-impl Node {
-    /// [ARC-11] Has the next upload replace a damaged part.
-    pub fn repair_part(&self, part: Part) {
-        if let Some(archiving) = &self.archiving {
-            *archiving.damaged.lock() = Some(part);
-        }
+/// [ARC-11] Has the next upload replace a damaged part.
+pub fn repair_part(node: &Node, part: Part) {
+    if let Some(archiving) = &node.archiving {
+        *archiving.damaged.lock() = Some(part);
     }
 }
 

@@ -190,6 +190,36 @@ impl Standby {
         log.lead(cosigners, config.log.interval, Arc::clone(&self.past)).await?;
         Ok(node)
     }
+
+    /// Commits new settings and applies them to `node`. Returns `false`, and changes nothing, unless
+    /// the digest of the current ones is `replaces`.
+    ///
+    /// Settings that a reload cannot change take effect in the next epoch.
+    pub async fn apply(
+        &self,
+        node: &Node,
+        settings: &SharedSettings,
+        replaces: &str,
+    ) -> Result<bool, NodeError> {
+        let _changing = node.changing.lock().await;
+        if self.settings()?.digest() != replaces {
+            return Ok(false);
+        }
+        let config = with_shared(&self.local, &settings.config)?;
+        let settings = settings.clone().with_listener(&config, &node.pipeline.iam.keys.get())?;
+        let (iam, policies) = (&node.pipeline.iam, Policies::from_note(&settings.policy)?);
+        policies.check(iam.policies.get().policies())?;
+        let peers = settings.checked_peers(&node.did())?;
+        let live = live(&config, &node.backends, &node.pipeline.live().issuers, &iam.keys.get())?;
+        let notes = NodeNotes::read(self.replica.index()).map_err(RebuildError::from)?;
+        // [POL-10] A set MUST be journalled before it takes effect.
+        settings.journal(&node.pipeline.ledger.journal, &notes, &self.replica).await?;
+        iam.policies.replace(policies).await;
+        node.set_live(live);
+        node.revoke_unsupported().await?;
+        node.apply_peers(peers).await?;
+        Ok(true)
+    }
 }
 
 impl SharedSettings {
@@ -275,95 +305,63 @@ impl SharedSettings {
     }
 }
 
-#[doc(hidden)]
 impl Node {
     /// Whether the node serves one epoch of a cluster.
     pub(crate) const fn is_member(&self) -> bool {
         self.backends.local.shared.consensus.is_some()
     }
+}
 
-    /// Runs the background tasks of a leader. Never returns.
-    ///
-    /// No member watches its files: after a failover, an outdated copy would undo a change.
-    pub async fn keep_leading(&self) {
-        tokio::join!(
-            self.keep_summaries(),
-            self.keep_outcomes(),
-            self.keep_postponed(),
-            self.keep_retention(),
-            self.keep_timestamps(),
-            self.keep_archive(),
-            self.keep_links(),
-            self.keep_clock_checked()
-        );
-    }
+/// Runs the background tasks of a leader. Never returns.
+///
+/// No member watches its files: after a failover, an outdated copy would undo a change.
+pub async fn keep_leading(node: &Node) {
+    tokio::join!(
+        node.keep_summaries(),
+        node.keep_outcomes(),
+        node.keep_postponed(),
+        node.keep_retention(),
+        node.keep_timestamps(),
+        node.keep_archive(),
+        node.keep_links(),
+        node.keep_clock_checked()
+    );
+}
 
-    /// Stops proposing and signing checkpoints, once the epoch has ended.
-    pub fn retire_from_epoch(&self) {
-        self.pipeline.log.follow();
-        // The proposer may be waiting for a stalled disk, and can no longer commit anything.
-        let journal = Arc::clone(&self.pipeline.ledger.journal);
-        std::thread::spawn(move || journal.close());
-    }
+/// Stops proposing and signing checkpoints, once the epoch has ended.
+pub fn retire_from_epoch(node: &Node) {
+    node.pipeline.log.follow();
+    // The proposer may be waiting for a stalled disk, and can no longer commit anything.
+    let journal = Arc::clone(&node.pipeline.ledger.journal);
+    std::thread::spawn(move || journal.close());
+}
 
-    /// Journals `roster` as a `members` entry. Returns the length of the journal after that entry.
-    pub async fn note_members(&self, roster: &[u8]) -> Result<u64, RebuildError> {
-        let recorded =
-            self.pipeline.ledger.journal.record(Draft::note(EntryType::MEMBERS, roster)?);
-        Ok(recorded.await?.index + 1)
-    }
+/// Journals `roster` as a `members` entry. Returns the length of the journal after that entry.
+pub async fn note_members(node: &Node, roster: &[u8]) -> Result<u64, RebuildError> {
+    let recorded = node.pipeline.ledger.journal.record(Draft::note(EntryType::MEMBERS, roster)?);
+    Ok(recorded.await?.index + 1)
+}
 
-    /// Commits new settings and applies them. Returns `false`, and changes nothing, unless the digest
-    /// of the current ones is `replaces`.
-    ///
-    /// Settings that a reload cannot change take effect in the next epoch.
-    pub async fn apply(
-        &self,
-        standby: &Standby,
-        settings: &SharedSettings,
-        replaces: &str,
-    ) -> Result<bool, NodeError> {
-        let _changing = self.changing.lock().await;
-        if standby.settings()?.digest() != replaces {
-            return Ok(false);
-        }
-        let config = with_shared(&standby.local, &settings.config)?;
-        let settings = settings.clone().with_listener(&config, &self.pipeline.iam.keys.get())?;
-        let (iam, policies) = (&self.pipeline.iam, Policies::from_note(&settings.policy)?);
-        policies.check(iam.policies.get().policies())?;
-        let peers = settings.checked_peers(&self.did())?;
-        let live = live(&config, &self.backends, &self.pipeline.live().issuers, &iam.keys.get())?;
-        let notes = NodeNotes::read(standby.replica.index()).map_err(RebuildError::from)?;
-        // [POL-10] A set MUST be journalled before it takes effect.
-        settings.journal(&self.pipeline.ledger.journal, &notes, &standby.replica).await?;
-        iam.policies.replace(policies).await;
-        self.set_live(live);
-        self.revoke_unsupported().await?;
-        self.apply_peers(peers).await?;
-        Ok(true)
+/// [CLU-18] Commits newer keys, and only then announces them. Returns `false`, and changes
+/// nothing, unless the current list is number `replaces`.
+pub async fn commit_keys(node: &Node, newer: NodeKeys, replaces: u64) -> Result<bool, NodeError> {
+    let (_changing, newer) = (node.changing.lock().await, Arc::new(newer));
+    let before = node.pipeline.live();
+    let follows = before.keys.list().number == replaces && replaces < newer.list().number;
+    if !follows || newer.public() != node.did() {
+        return Ok(false);
     }
-
-    /// [CLU-18] Commits newer keys, and only then announces them. Returns `false`, and changes
-    /// nothing, unless the current list is number `replaces`.
-    pub async fn commit_keys(&self, newer: NodeKeys, replaces: u64) -> Result<bool, NodeError> {
-        let (_changing, newer) = (self.changing.lock().await, Arc::new(newer));
-        let before = self.pipeline.live();
-        let follows = before.keys.list().number == replaces && replaces < newer.list().number;
-        if !follows || newer.public() != self.did() {
-            return Ok(false);
-        }
-        let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
-        let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
-        let note = note.map_err(RebuildError::from)?;
-        match self.pipeline.ledger.journal.rotate(Arc::clone(&newer), vec![note]).await {
-            Err(JournalError::OtherKey) => return Ok(false),
-            committed => committed.map_err(RebuildError::from)?,
-        }
-        self.announce(&newer, live);
-        self.attempt(Postponed::Retirement).await?;
-        self.enrol_listener(&before.config).await?;
-        Ok(true)
+    let live = live(&before.config, &node.backends, &before.issuers, &newer)?;
+    let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
+    let note = note.map_err(RebuildError::from)?;
+    match node.pipeline.ledger.journal.rotate(Arc::clone(&newer), vec![note]).await {
+        Err(JournalError::OtherKey) => return Ok(false),
+        committed => committed.map_err(RebuildError::from)?,
     }
+    node.announce(&newer, live);
+    node.attempt(Postponed::Retirement).await?;
+    node.enrol_listener(&before.config).await?;
+    Ok(true)
 }
 
 /// Returns the content of a `peers` entry as text, unless it lists none.

@@ -179,10 +179,3 @@ impl Node {
         fleet_link_secret(&self.pipeline.iam.keys.get()).is_some()
     }
 }
-
-#[doc(hidden)]
-impl Node {
-    pub fn fleet(&self) -> Option<&Arc<Membership>> {
-        self.archiving.as_ref()?.fleet.as_ref()
-    }
-}

@@ -51,7 +51,7 @@ use cmtp_server_builtin::evidence::retention::{
     ClockRules, PruneRules, Retention, Rules, Storage, keep_pruned,
 };
 use cmtp_server_core::access::issuers::Issuers;
-use cmtp_server_core::config::{HttpsSettings, LOG, stop_delay};
+use cmtp_server_core::config::{LOG, stop_delay};
 use cmtp_server_core::pipeline::Pipeline;
 use cmtp_server_core::pipeline::unauthenticated::refusals::Refusals;
 use cmtp_server_store::journal::JournalReport;
@@ -60,7 +60,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::archive::Archiving;
+use crate::archive::{Archiving, repair_part};
+use crate::fleet::Membership;
 use crate::monitor::Monitor;
 use crate::postponed::Postponed;
 use crate::reload::Backends;
@@ -237,7 +238,7 @@ impl Node {
         };
         let rules = || std::future::ready(PruneRules::of(&self.pipeline.live().config));
         let warn = |warning| self.set_warning(WarningSubject::Pruning, warning);
-        let repair = |part| self.repair_part(part);
+        let repair = |part| repair_part(self, part);
         keep_pruned(&self.pipeline.ledger.journal, &self.data, rules, storage, warn, repair).await;
     }
 
@@ -295,6 +296,16 @@ impl Node {
     /// Returns the source of health and metrics reports.
     pub fn monitor(&self) -> &Monitor {
         &self.monitor
+    }
+
+    /// Returns the node's part in its fleet, if it has one.
+    pub fn fleet(&self) -> Option<&Arc<Membership>> {
+        self.archiving.as_ref()?.fleet.as_ref()
+    }
+
+    /// Returns the reason that the policy directory's files are not in force, if they are invalid.
+    pub fn policy_error(&self) -> Option<String> {
+        self.pipeline.iam.policies.trouble()
     }
 }
 

@@ -177,14 +177,6 @@ impl Node {
     }
 }
 
-#[doc(hidden)]
-impl Node {
-    /// Returns the reason that the policy directory's files are not in force, if they are invalid.
-    pub fn policy_error(&self) -> Option<String> {
-        self.pipeline.iam.policies.trouble()
-    }
-}
-
 /// Logs the APIs that pass WebSockets, because a policy that permits writes also permits those.
 pub(super) fn log_websocket_apis(config: &Config) {
     let apis: Vec<_> = config.websocket_apis().iter().map(ToString::to_string).collect();

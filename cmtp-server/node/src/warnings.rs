@@ -20,7 +20,6 @@ pub(crate) struct Warnings {
 
 /// The state of the HTTPS listener, one sentence for each fault.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct ListenerReport {
     /// The files and settings that the listener has not accepted.
     pub rejected: Vec<String>,
@@ -33,6 +32,22 @@ impl ListenerReport {
     pub fn as_warning(&self) -> Option<String> {
         let all = [&self.rejected[..], &self.warnings].concat();
         (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// Publishes this state of the HTTPS listener of `node`.
+    pub fn publish(self, node: &Node) {
+        node.set_warning(WarningSubject::Https, self.as_warning());
+        node.monitor.warnings.listener.send_replace(self);
+    }
+
+    /// Waits until the HTTPS listener has read the current configuration and its files, and returns its
+    /// report. Without a listener that serves, it never returns.
+    pub async fn next_of(node: &Node) -> Self {
+        let mut reports = node.monitor.warnings.listener.subscribe();
+        for _ in 0..LISTENER_REPORTS {
+            let _sender_is_in_node = reports.changed().await;
+        }
+        reports.borrow().clone()
     }
 }
 
@@ -98,25 +113,6 @@ impl Node {
     /// Returns the active warnings, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         self.monitor.warnings()
-    }
-}
-
-#[doc(hidden)]
-impl Node {
-    /// Publishes the state of the HTTPS listener.
-    pub fn set_listener_report(&self, report: ListenerReport) {
-        self.set_warning(WarningSubject::Https, report.as_warning());
-        self.monitor.warnings.listener.send_replace(report);
-    }
-
-    /// Waits until the HTTPS listener has read the current configuration and its files, and returns its
-    /// report. Without a listener that serves, it never returns.
-    pub async fn next_listener_report(&self) -> ListenerReport {
-        let mut reports = self.monitor.warnings.listener.subscribe();
-        for _ in 0..LISTENER_REPORTS {
-            let _sender_is_in_self = reports.changed().await;
-        }
-        reports.borrow().clone()
     }
 }
 

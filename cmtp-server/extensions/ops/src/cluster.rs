@@ -38,8 +38,8 @@ pub use crate::cluster::error::ClusterError;
 pub(crate) use crate::cluster::identity::has_started;
 pub use crate::cluster::identity::{MemberAddress, is_member};
 pub use crate::cluster::join_secret::JoinSecret;
-pub use crate::cluster::joining::{Joiner, is_joining};
-pub use crate::cluster::member::Member;
+pub use crate::cluster::joining::{Joiner, forbid_founding, is_joining};
+pub use crate::cluster::member::{Member, check_certificate_with, leading_node, shared_config};
 pub use crate::cluster::member_config::MemberConfig;
 pub(crate) use crate::cluster::progress::{
     replaced_data_of_others, unconfirmed_members, wait_for_catch_up,

@@ -16,79 +16,76 @@ use crate::own_thread::on_own_thread;
 use crate::upload::UploadError;
 use crate::{Node, NodeError};
 
-#[doc(hidden)]
-impl Node {
-    /// Fails if a single node would start for the first time beside the archive of another. It creates
-    /// nothing, and if it `is_patient`, waits until the storage responds.
-    ///
-    /// # Errors
-    /// [`NodeError::OtherIdentity`], or the `AWS_` variables are invalid.
-    pub async fn check_identity(config: &Config, is_patient: bool) -> Result<(), NodeError> {
-        let is_new = ![JOURNAL, RESTORING].iter().any(|it| config.data.join(it).exists());
-        let Some(settings) = config.archive.as_ref().filter(|_| is_new && config.fleet.is_none())
-        else {
-            return Ok(());
-        };
-        let archive =
-            Archive::open(&settings.url, settings.keys.as_ref()).map_err(UploadError::from)?;
-        let list = move || Archive::dids_in(&archive.records).map_err(UploadError::from);
-        let nodes = match is_patient {
-            true => patiently(|| on_own_thread(list.clone())).await?,
-            false => timeout(START_WAIT, on_own_thread(list))
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or_default(),
-        };
-        let own = NodeKeys::load(&config.data).ok().map(|it| it.public());
-        // The node that has only lost its journal is an older copy.
-        match nodes.first().filter(|_| own.is_none_or(|own| !nodes.contains(&own))) {
-            Some(other) => {
-                Err(NodeError::OtherIdentity { url: settings.url.to_string(), node: *other })
-            }
-            None => Ok(()),
+/// Fails if a single node would start for the first time beside the archive of another. It creates
+/// nothing, and if it `is_patient`, waits until the storage responds.
+///
+/// # Errors
+/// [`NodeError::OtherIdentity`], or the `AWS_` variables are invalid.
+pub async fn check_identity(config: &Config, is_patient: bool) -> Result<(), NodeError> {
+    let is_new = ![JOURNAL, RESTORING].iter().any(|it| config.data.join(it).exists());
+    let Some(settings) = config.archive.as_ref().filter(|_| is_new && config.fleet.is_none())
+    else {
+        return Ok(());
+    };
+    let archive =
+        Archive::open(&settings.url, settings.keys.as_ref()).map_err(UploadError::from)?;
+    let list = move || Archive::dids_in(&archive.records).map_err(UploadError::from);
+    let nodes = match is_patient {
+        true => patiently(|| on_own_thread(list.clone())).await?,
+        false => timeout(START_WAIT, on_own_thread(list))
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default(),
+    };
+    let own = NodeKeys::load(&config.data).ok().map(|it| it.public());
+    // The node that has only lost its journal is an older copy.
+    match nodes.first().filter(|_| own.is_none_or(|own| !nodes.contains(&own))) {
+        Some(other) => {
+            Err(NodeError::OtherIdentity { url: settings.url.to_string(), node: *other })
         }
+        None => Ok(()),
     }
+}
 
-    /// Waits until the archive shows that a single node is no older copy. Call it after
-    /// [`Node::check_archive`], and before the node serves.
-    ///
-    /// # Errors
-    /// [`NodeError`] names the cause.
-    pub async fn compare_with_archive(&self) -> Result<(), NodeError> {
-        let Some(archiving) = self.archiving.as_ref().filter(|it| it.fleet.is_none()) else {
-            return Ok(());
-        };
-        self.checkpoint_of_start().await;
-        let compare = || {
-            let writer = Arc::clone(&archiving.writer);
-            on_own_thread(move || {
-                let writer = writer.lock();
-                writer.uploader.compare()?;
-                Ok(ArchivedSecrets::read(&writer.own)?)
-            })
-        };
-        let archived = patiently(compare).await.inspect_err(|error| self.remember(error))?;
-        let OutdatedKeys { removed, regrouped } = OutdatedKeys::find(&self.data, &archived);
-        let url = ArchiveState::of(&self.data).url().map(|it| it.to_string()).unwrap_or_default();
-        if !removed.is_empty() {
-            return Err(NodeError::OlderApiKeys { url, keys: removed.join(", ") });
-        }
-        if !regrouped.is_empty() {
-            return Err(NodeError::OlderGroups { url, keys: regrouped.join(", ") });
-        }
-        Ok(())
+/// Waits until the archive shows that a single node is no older copy. Call it after
+/// [`Node::check_archive`], and before the node serves.
+///
+/// # Errors
+/// [`NodeError`] names the cause.
+pub async fn compare_with_archive(node: &Node) -> Result<(), NodeError> {
+    let Some(archiving) = node.archiving.as_ref().filter(|it| it.fleet.is_none()) else {
+        return Ok(());
+    };
+    node.checkpoint_of_start().await;
+    let compare = || {
+        let writer = Arc::clone(&archiving.writer);
+        on_own_thread(move || {
+            let writer = writer.lock();
+            writer.uploader.compare()?;
+            Ok(ArchivedSecrets::read(&writer.own)?)
+        })
+    };
+    let archived = patiently(compare).await.inspect_err(|error| node.remember(error))?;
+    let OutdatedKeys { removed, regrouped } = OutdatedKeys::find(&node.data, &archived);
+    let url = ArchiveState::of(&node.data).url().map(|it| it.to_string()).unwrap_or_default();
+    if !removed.is_empty() {
+        return Err(NodeError::OlderApiKeys { url, keys: removed.join(", ") });
     }
+    if !regrouped.is_empty() {
+        return Err(NodeError::OlderGroups { url, keys: regrouped.join(", ") });
+    }
+    Ok(())
+}
 
-    /// Waits until the archive shows that a new leader's cluster is no older copy.
-    pub async fn compare_epoch_with_archive(&self) -> Result<(), NodeError> {
-        let Some(archiving) = &self.archiving else { return Ok(()) };
-        let compare = || {
-            let writer = Arc::clone(&archiving.writer);
-            on_own_thread(move || writer.lock().uploader.compare().map(drop))
-        };
-        Ok(patiently(compare).await?)
-    }
+/// Waits until the archive shows that a new leader's cluster is no older copy.
+pub async fn compare_epoch_with_archive(node: &Node) -> Result<(), NodeError> {
+    let Some(archiving) = &node.archiving else { return Ok(()) };
+    let compare = || {
+        let writer = Arc::clone(&archiving.writer);
+        on_own_thread(move || writer.lock().uploader.compare().map(drop))
+    };
+    Ok(patiently(compare).await?)
 }
 
 /// The API keys of a data directory that a later file contradicts, each as `API/NAME`.

@@ -75,7 +75,7 @@ impl Http {
     /// # Errors
     /// Returns the system's error if the address cannot be bound.
     pub async fn bind(node: Arc<Node>, listen: SocketAddr) -> io::Result<Self> {
-        Self::bind_pages(node, listen).await
+        bind_pages(node, listen).await
     }
 
     /// Allows these `Host` names for `/healthz` and `/metrics` on a loopback address, for use with
@@ -118,16 +118,14 @@ impl Http {
     }
 }
 
-#[doc(hidden)]
-impl Http {
-    pub async fn bind_pages(node: Arc<dyn Pages>, listen: SocketAddr) -> io::Result<Self> {
-        Ok(Self { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
-    }
+/// Like [`Http::bind`], for the endpoints of any node.
+pub async fn bind_pages(node: Arc<dyn Pages>, listen: SocketAddr) -> io::Result<Http> {
+    Ok(Http { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
+}
 
-    /// Replaces the content of the endpoints with one that is built on it.
-    pub fn map_pages(self, map: impl FnOnce(Arc<dyn Pages>) -> Arc<dyn Pages>) -> Self {
-        Self { node: map(self.node), ..self }
-    }
+/// Replaces the content of the endpoints with one that is built on it.
+pub fn map_pages(http: Http, map: impl FnOnce(Arc<dyn Pages>) -> Arc<dyn Pages>) -> Http {
+    Http { node: map(http.node), ..http }
 }
 
 /// Responds to every request with 503 and the current `text`, until the future is dropped.

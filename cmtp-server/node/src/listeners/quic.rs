@@ -186,7 +186,7 @@ impl Listener {
                         pipeline.unauthenticated.count_failed_handshake(failure_reason(&error));
                     }
                     Err(_elapsed) => {
-                        pipeline.unauthenticated.count_failed_handshake(Reason::Handshake)
+                        pipeline.unauthenticated.count_failed_handshake(Reason::Handshake);
                     }
                 }
             });
@@ -222,17 +222,14 @@ impl Listener {
 
     /// Closes all connections, and waits until the peers have been notified.
     pub async fn close(&self) {
-        self.close_now();
+        close_now(self);
         self.endpoint.wait_idle().await;
     }
 }
 
-#[doc(hidden)]
-impl Listener {
-    /// Closes all connections, without waiting.
-    pub fn close_now(&self) {
-        self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node is stopping");
-    }
+/// Closes all connections, without waiting.
+pub fn close_now(listener: &Listener) {
+    listener.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node is stopping");
 }
 
 /// An error that prevents a node from listening.

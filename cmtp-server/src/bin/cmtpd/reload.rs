@@ -7,7 +7,7 @@ use std::fs;
 use std::process::ExitCode;
 
 use clap::Args;
-use cmtp_server::https::Https;
+use cmtp_server_gateway::listener::self_signed;
 
 pub(crate) use self::report::Report;
 pub(crate) use self::request::{Request, Requests};
@@ -45,7 +45,7 @@ impl Reload {
         if !operator::is_running(&directory)? {
             return Ok(ExitCode::from(operator::NO_NODE));
         }
-        let certificate = Https::self_signed_in(&directory);
+        let certificate = self_signed::path(&directory);
         let before = fs::read(&certificate).ok();
         let mut report = request::send(&directory)?;
         if let Some(now) = fs::read(&certificate).ok().filter(|it| Some(it) != before.as_ref()) {

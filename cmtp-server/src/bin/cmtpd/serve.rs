@@ -24,7 +24,7 @@ use cmtp_server::https::Https;
 use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, NodeError, NodeKeys};
 use cmtp_server_core::config::withhold_at_added_apis;
 use cmtp_server_core::telemetry::Spans;
-use cmtp_server_node::archive::ArchiveState;
+use cmtp_server_node::archive::{ArchiveState, check_identity, compare_with_archive};
 use cmtp_spec::limits;
 use jiff::Timestamp;
 use tokio::net::TcpListener;
@@ -223,7 +223,7 @@ impl Serve {
     /// Opens a node that is no member of a cluster, and compares it with its archive.
     async fn open(&self, config: &Config) -> anyhow::Result<Node> {
         if !self.new_identity {
-            Node::check_identity(config, !self.skip_archive_check).await?;
+            check_identity(config, !self.skip_archive_check).await?;
         }
         if let Some(error) = self.creation_error(config)? {
             anyhow::bail!(error);
@@ -231,7 +231,7 @@ impl Serve {
         let node = Node::open(config).await?;
         node.check_archive().await?;
         if !self.skip_archive_check {
-            node.compare_with_archive().await?;
+            compare_with_archive(&node).await?;
         }
         Ok(node)
     }

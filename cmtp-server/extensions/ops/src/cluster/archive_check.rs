@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cmtp_codec::Digest;
 use cmtp_server_node::Node;
+use cmtp_server_node::archive::compare_epoch_with_archive;
 use cmtp_server_store::cluster::{Epoch, Peer};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -55,7 +56,7 @@ impl MemberState {
             self.currency.subscribe().wait_for(|it| *it == Currency::Current).await.is_ok()
         };
         tokio::select! {
-            compared = node.compare_epoch_with_archive() => {
+            compared = compare_epoch_with_archive(node) => {
                 compared.inspect_err(|_| self.note_outdated(epoch))?;
                 self.currency.send_replace(Currency::Current);
                 return Ok(());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_server_node::epoch::SharedSettings;
+use cmtp_server_node::epoch::{SharedSettings, commit_keys, note_members};
 use cmtp_server_node::keys::CHECKPOINT_WAIT;
 use cmtp_server_node::listeners::monitoring::Pages;
 use cmtp_server_node::replaced::replaced_data;
@@ -203,8 +203,9 @@ impl MemberState {
             LeaderCommand::Settings => json!(self.standby.settings().map_err(io::Error::other)?),
             LeaderCommand::Apply { settings, replaces } => {
                 let before = node.pipeline().live();
-                let is_applied = node
-                    .apply(&self.standby, &settings, &replaces)
+                let is_applied = self
+                    .standby
+                    .apply(node, &settings, &replaces)
                     .await
                     .map_err(io::Error::other)?;
                 let (before, after) = (&before.config, &node.pipeline().live().config);
@@ -228,10 +229,10 @@ impl MemberState {
             }
             LeaderCommand::Rotate { keys, replaces } => {
                 let keys = NodeKeys::from_secret_text(keys.as_bytes())?;
-                json!(node.commit_keys(keys, replaces).await.map_err(io::Error::other)?)
+                json!(commit_keys(node, keys, replaces).await.map_err(io::Error::other)?)
             }
             LeaderCommand::Snapshot => {
-                json!(node.note_members(&self.roster_note()).await.map_err(io::Error::other)?)
+                json!(note_members(node, &self.roster_note()).await.map_err(io::Error::other)?)
             }
         })
     }

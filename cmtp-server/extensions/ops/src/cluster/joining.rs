@@ -212,12 +212,9 @@ impl Joiner {
     }
 }
 
-#[doc(hidden)]
-impl Joiner {
-    /// Makes the machine wait with `reason` if it would found a cluster.
-    pub fn only_join(&mut self, reason: String) {
-        self.only_joins = Some(reason);
-    }
+/// Makes the machine wait with `reason` if it would found a cluster.
+pub fn forbid_founding(joiner: &mut Joiner, reason: String) {
+    joiner.only_joins = Some(reason);
 }
 
 impl MemberHandler for Responder {

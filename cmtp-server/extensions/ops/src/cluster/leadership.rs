@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cmtp_codec::Digest;
 use cmtp_server_node::Node;
+use cmtp_server_node::epoch::{keep_leading, note_members, retire_from_epoch};
 use cmtp_server_node::listeners::quic::Entrance;
 use cmtp_server_store::cluster::{BetterLeader, Epoch, MemberId, MemberRole, Peer, Role};
 use cmtp_spec::limits;
@@ -71,8 +72,8 @@ impl MemberState {
 
     async fn open_epoch(&self, epoch: &Epoch) -> Result<Arc<Leadership>, ClusterError> {
         let node = Arc::new(self.standby.lead(epoch, Followers::new(self)).await?);
-        self.check_archive(epoch, &node).await.inspect_err(|_| node.retire_from_epoch())?;
-        let entrance = Entrance::new(&node).inspect_err(|_| node.retire_from_epoch())?;
+        self.check_archive(epoch, &node).await.inspect_err(|_| retire_from_epoch(&node))?;
+        let entrance = Entrance::new(&node).inspect_err(|_| retire_from_epoch(&node))?;
         let (epoch, invitations, successor) =
             (epoch.clone(), Mutex::default(), watch::Sender::new(None));
         self.lead_error.lock().take();
@@ -86,7 +87,7 @@ impl MemberState {
         let mut requested = successor.subscribe();
         let successor = tokio::select! {
             () = epoch.ended() => None,
-            () = node.keep_leading() => None,
+            () = keep_leading(node) => None,
             () = self.find_superseded(epoch, node) => None,
             _ended = epoch.keep_roster() => None,
             () = self.keep_roster_noted(epoch, node) => None,
@@ -116,7 +117,7 @@ impl MemberState {
         }
         epoch.end();
         self.leadership.send_replace(None);
-        node.retire_from_epoch();
+        retire_from_epoch(node);
         node.pipeline().traffic.cut();
         successor
     }
@@ -139,7 +140,7 @@ impl MemberState {
             let _or_next_time = epoch.upgrade().await;
             let roster = self.roster_note();
             if self.standby.noted_members() != Some(Digest::of(&roster))
-                && let Err(error) = node.note_members(&roster).await
+                && let Err(error) = note_members(node, &roster).await
             {
                 tracing::debug!(%error, "cannot journal the members");
             }

@@ -14,8 +14,8 @@ use cmtp_server_core::config::{Config, shared_part, with_shared};
 use cmtp_server_core::service::Services;
 use cmtp_server_node::Node;
 use cmtp_server_node::backup::is_copy;
-use cmtp_server_node::epoch::Standby;
-use cmtp_server_node::listeners::monitoring::{Http, Pages};
+use cmtp_server_node::epoch::{Standby, retire_from_epoch};
+use cmtp_server_node::listeners::monitoring::{Http, Pages, bind_pages};
 use cmtp_server_store::cluster::{
     BootClock, Consensus, Directory, LEVEL, MARK, Origin, Peer, Platform, Role, Settings,
     lost_files,
@@ -236,7 +236,7 @@ impl Member {
     /// # Errors
     /// Returns the system's error if the address cannot be bound.
     pub async fn http(&self, listen: SocketAddr) -> io::Result<Http> {
-        Http::bind_pages(self.state.clone(), listen).await
+        bind_pages(self.state.clone(), listen).await
     }
 
     /// Lets the cluster serve even if no member has read its archive since they all started.
@@ -283,7 +283,7 @@ impl Member {
         };
         self.state.duty.send_replace(Duty::Stop(self.state.keys()));
         consensus.stop().await;
-        self.state.leadership.send_replace(None).inspect(|it| it.node.retire_from_epoch());
+        self.state.leadership.send_replace(None).inspect(|it| retire_from_epoch(&it.node));
         // The followers' clients learn through the relays that their connections are closed.
         tokio::time::sleep(RELAY_FLUSH).await;
         port.close().await;
@@ -292,28 +292,25 @@ impl Member {
     }
 }
 
-#[doc(hidden)]
-impl Member {
-    /// Returns a function that gives the node while this member leads.
-    pub fn leading_node(&self) -> impl Fn() -> Option<Arc<Node>> + Send + Sync + use<> {
-        let leadership = self.state.leadership.subscribe();
-        move || leadership.borrow().as_ref().map(|it| Arc::clone(&it.node))
-    }
+/// Returns a function that gives the node while `member` leads.
+pub fn leading_node(member: &Member) -> impl Fn() -> Option<Arc<Node>> + Send + Sync + use<> {
+    let leadership = member.state.leadership.subscribe();
+    move || leadership.borrow().as_ref().map(|it| Arc::clone(&it.node))
+}
 
-    /// Returns a function that gives the configuration with which this member would lead.
-    pub fn shared_config(&self) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
-        let state = Arc::downgrade(&self.state);
-        move || state.upgrade()?.shared_config().ok()
-    }
+/// Returns a function that gives the configuration with which `member` would lead.
+pub fn shared_config(member: &Member) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
+    let state = Arc::downgrade(&member.state);
+    move || state.upgrade()?.shared_config().ok()
+}
 
-    /// Makes the member hand over while `check` finds a defect in its certificate for the cluster's
-    /// host names, and another voter has none.
-    pub fn check_certificate_with(
-        &self,
-        check: impl Fn(&[String]) -> Option<String> + Send + Sync + 'static,
-    ) {
-        let _has_listener = self.state.certificate_check.set(Box::new(check));
-    }
+/// Makes the member hand over while `check` finds a defect in its certificate for the cluster's
+/// host names, and another voter has none.
+pub fn check_certificate_with(
+    member: &Member,
+    check: impl Fn(&[String]) -> Option<String> + Send + Sync + 'static,
+) {
+    let _has_listener = member.state.certificate_check.set(Box::new(check));
 }
 
 /// A runtime that may be dropped inside another one.

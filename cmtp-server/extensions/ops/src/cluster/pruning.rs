@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cmtp_codec::Digest;
 use cmtp_server_builtin::evidence::retention::{PruneRules, keep_pruned};
 use cmtp_server_core::config::{Config, with_shared};
+use cmtp_server_node::archive::repair_part;
 use cmtp_server_node::recovery::NodeNotes;
 use cmtp_server_node::warnings::WarningSubject;
 use cmtp_spec::EntryType;
@@ -30,7 +31,7 @@ impl MemberState {
         // Only the leader writes to the archive.
         let repair = |part| {
             if let Some(it) = &*self.leadership.borrow() {
-                it.node.repair_part(part);
+                repair_part(&it.node, part);
             }
         };
         let storage = move || replica.to_prune();

@@ -22,7 +22,6 @@ pub trait Program {
     fn notify(&self, notice: Notice<'_>);
 
     /// Is told each entry that a selection reads, and `None` once it has finished.
-    #[doc(hidden)]
     fn reads(&self, _entry: Option<u64>) {}
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_server_node::listeners::connection_ids::ID_LENGTH;
 use cmtp_server_node::listeners::quic::{
-    Entrance, ListenError, enlarge_buffers, resetting, sockets,
+    Entrance, ListenError, close_now, enlarge_buffers, resetting, sockets,
 };
 use cmtp_server_store::cluster::{Epoch, Peer};
 use cmtp_server_store::node_keys::NodeKeys;
@@ -111,7 +111,7 @@ impl ClientPort {
                     let lent = lend(hub.clone(), recent.take(), Some(epoch.clone()));
                     let listener = entrance.listen(lent.clone(), Some(epoch.number()))?;
                     let changed = until(changed, listener.run()).await;
-                    listener.close_now();
+                    close_now(&listener);
                     lent.release();
                     changed
                 }

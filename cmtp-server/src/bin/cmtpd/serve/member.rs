@@ -9,6 +9,7 @@ use cmtp_server::cluster::{ClientPort, ClusterError, Joiner, Member, MemberConfi
 use cmtp_server::https::Https;
 use cmtp_server::{Config, JournalOpenError, NodeError, Services};
 use cmtp_server_core::config::keys_that_need_restart;
+use cmtp_server_ops::cluster::forbid_founding;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
@@ -39,7 +40,7 @@ pub(super) async fn serve(
         None => (open.await?, listen()?),
         Some(mut joiner) => {
             if let Some(reason) = options.creation_error(config)? {
-                joiner.only_join(reason);
+                forbid_founding(&mut joiner, reason);
             }
             let mut signals = listen()?;
             if !joining::wait(joiner, config, &mut signals).await? {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cmtp_server::{Config, Node};
 use cmtp_server_core::config::keys_that_need_restart;
+use cmtp_server_node::warnings::ListenerReport;
 use cmtp_server_store::test_hooks;
 use tokio::time::timeout;
 
@@ -65,7 +66,7 @@ pub(super) async fn respond(
 ) {
     let mut listener = None;
     if has_listener {
-        match timeout(LISTENER_TIMEOUT, node.next_listener_report()).await {
+        match timeout(LISTENER_TIMEOUT, ListenerReport::next_of(&node)).await {
             Ok(state) => listener = Some(state),
             Err(_elapsed) => {
                 report.errors.push("the HTTPS listener has not reloaded yet".to_owned());
