@@ -92,6 +92,7 @@ fn changed_paths_select_their_checks() {
         ("", "core rust"),
         ("cmtp-server/src/bin/cmtpd/mine.rs", "core errors:: mine:: reference:: rust"),
         ("cmtp-server/extensions/miner/src/new.rs", "core errors:: mine:: reference:: rust"),
+        ("cmtp-client/jetstream/src/new.rs", "core errors:: nats reference:: rust"),
         ("docs/guides/names.md\nCHANGELOG.md", "readme"),
         // A test reads this guide, and another module imports from this one.
         ("docs/guides/oidc.md", "oidc:: readme"),

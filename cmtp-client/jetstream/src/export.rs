@@ -1,4 +1,4 @@
-//! `cmtp jetstream export`, which resumes from the subject's last message.
+//! The export to JetStream, which resumes from the subject's last message.
 //!
 //! One message is in flight at a time, and it names the subject's last sequence.
 //! `Nats-Expected-Last-Msg-Id` would allow more, but it refers to the whole stream. A replicated
@@ -6,53 +6,31 @@
 
 use std::time::SystemTime;
 
-use anyhow::{Context as _, anyhow};
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::Context;
 use async_nats::jetstream::context::PublishErrorKind;
 use async_nats::jetstream::message::{PublishMessage, StreamMessage};
 use async_nats::jetstream::stream::{Info, LastRawMessageErrorKind, RetentionPolicy, Stream};
-use clap::Args;
-use cmtp_client::{Beginning, Channel, Event, Events, EventsError, text};
-use cmtp_codec::Fqmn;
+use cmtp_base::text;
+use cmtp_client_core::{Beginning, Event, Events, EventsError};
+use cmtp_codec::display::printable;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::channels::channel_target;
-use crate::commands::jetstream::{BridgeArgs, Halt, retry};
-use crate::exit::{Exit, Failure, Outcome};
-use crate::remote::{Remote, Stopped};
-use crate::terminal::{printable, say};
+use crate::bridge::Bridge;
+use crate::error::{BridgeError, Halt};
 
-/// Copy a channel's events or State's changes to JetStream, exactly once and in order.
-///
-/// Runs until it is stopped. After an outage on either side, it resumes after the subject's last
-/// message, so nothing else may publish on that subject. Data that the node erases later stays in
-/// the stream. It reports events that expired before they were copied, and exits if a restore of
-/// the node has lost events that it copied.
-///
-///   cmtp jetstream export cmtp://127.0.0.1/orders --bus nats://127.0.0.1:4222 --subject orders.placed
-///   cmtp jetstream export cmtp://127.0.0.1/0xS:0x001 --bus nats://127.0.0.1:4222 --subject changes
-///
-/// Exit codes: 1 rejected by the node or the node was restored, 2 usage error or the subject can't
-/// be resumed, 3 the node or NATS is unreachable, 130 Ctrl-C, 143 SIGTERM.
-#[derive(Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Export {
-    #[command(flatten)]
-    bridge: BridgeArgs,
-    /// Skip the events before this number.
-    ///
-    /// Use it for one start only. If it stays in a service's command, every start that finds the
-    /// subject empty exports these events again.
-    #[arg(long, value_name = "NUMBER")]
-    from: Option<u64>,
+/// Copies a channel's events or State's changes to a subject, exactly once and in order.
+pub struct Export<'a> {
+    /// The two ends. The target is the read form, and the subject has no wildcards.
+    pub bridge: Bridge<'a>,
+    /// The event before which nothing is copied.
+    pub from: Option<u64>,
 }
 
 /// A running export.
 struct Exporter<'a> {
-    export: &'a Export,
-    channel: &'a Channel,
-    target: &'a Fqmn,
+    bridge: &'a Bridge<'a>,
+    from: Option<u64>,
     context: Context,
     /// The prefix of its message ids, which identifies node, channel and subject.
     source: String,
@@ -84,32 +62,26 @@ struct SubjectEnd {
     position: ExportPosition,
 }
 
-impl Export {
-    pub(super) fn run(self) -> Outcome {
-        let BridgeArgs { url, caller, subject, .. } = &self.bridge;
-        url.check_direct("a JetStream bridge")?;
-        let target = channel_target(url, "0xE").map_err(Failure::usage)?;
-        if subject.contains(['*', '>']) {
-            return Err(
-                anyhow!("--subject {subject}: events go to one subject, without * and >").into()
-            );
-        }
-        Remote::new(caller, url).run(&target, async |channel| {
-            let source = format!("{}@", self.bridge.fingerprint(channel, &target).await?);
-            let context = self.bridge.connect().await?;
-            let name = self.bridge.find_stream(&context).await?;
-            let mut exporter = Exporter {
-                export: &self,
-                channel,
-                target: &target,
-                context,
-                source,
-                position: None,
-                floor: u64::MAX,
-                is_repeat: false,
-            };
-            retry(&format!("stream {name}"), async || exporter.copy(&name).await).await
-        })
+impl Export<'_> {
+    /// Copies events until the future is dropped, or the node ends the subscription.
+    ///
+    /// # Errors
+    /// [`BridgeError`] for a failure that a retry can't fix.
+    pub async fn run(&self) -> Result<(), BridgeError> {
+        let bridge = &self.bridge;
+        let source = format!("{}@", bridge.fingerprint().await?);
+        let context = bridge.connect().await?;
+        let name = bridge.find_stream(&context).await?;
+        let mut exporter = Exporter {
+            bridge,
+            from: self.from,
+            context,
+            source,
+            position: None,
+            floor: u64::MAX,
+            is_repeat: false,
+        };
+        bridge.retry(&format!("stream {name}"), async || exporter.copy(&name).await).await
     }
 }
 
@@ -119,7 +91,8 @@ impl Exporter<'_> {
         // The sequence falls if the stream is created again, or loses messages in a power cut.
         self.floor = self.floor.min(stream.cached_info().state.last_sequence);
         let mut end = self.end(&stream).await?;
-        let (channel, target) = (self.channel.clone(), self.target.clone());
+        let channel = self.bridge.channel.clone();
+        let target = self.bridge.target.clone();
         let mut events = match end.position {
             ExportPosition::At(event) => Events::new(channel, target, Beginning::Event(event)),
             ExportPosition::After { event, time } => Events::resume(channel, target, event, time),
@@ -127,7 +100,8 @@ impl Exporter<'_> {
         while let Some(event) = events.next().await.map_err(|error| self.explain(error))? {
             if let Some(gap) = event.expired_before() {
                 let (first, last) = gap.into_inner();
-                say!("cmtp: events {first} to {last} expired before they were exported");
+                self.bridge
+                    .warn(&format!("events {first} to {last} expired before they were exported"));
             }
             let sequence = self.store(&stream, &event, end).await?;
             let position = ExportPosition::After { event: event.sequence(), time: event.time() };
@@ -136,24 +110,21 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    fn explain(&self, error: EventsError) -> Halt {
+    fn explain(&self, error: EventsError) -> BridgeError {
         let (EventsError::Diverged(_), Some(ExportPosition::After { .. })) =
             (&error, self.position)
         else {
-            return error.into();
+            return BridgeError::Events(error);
         };
-        let error = anyhow!(
-            "{} has events that the node no longer has, so it was probably restored from a backup; export to a new \
-             subject, or purge this one and pass --from NUMBER. The node says: {}",
-            self.export.bridge.subject,
-            printable(&error.to_string())
-        );
-        Stopped::Failed(Failure::new(Exit::Rejected, error)).into()
+        BridgeError::Diverged {
+            subject: self.bridge.subject.to_owned(),
+            detail: printable(&error.to_string()),
+        }
     }
 
     /// Reads the end of the subject.
     async fn end(&mut self, stream: &Stream) -> Result<SubjectEnd, Halt> {
-        let end = match stream.get_last_raw_message_by_subject(&self.export.bridge.subject).await {
+        let end = match stream.get_last_raw_message_by_subject(self.bridge.subject).await {
             Ok(last) => {
                 SubjectEnd { sequence: last.sequence, position: self.position_after(&last)? }
             }
@@ -167,41 +138,39 @@ impl Exporter<'_> {
         Ok(end)
     }
 
-    fn position_after(&self, last: &StreamMessage) -> anyhow::Result<ExportPosition> {
-        let subject = &self.export.bridge.subject;
+    fn position_after(&self, last: &StreamMessage) -> Result<ExportPosition, BridgeError> {
         let id = last.headers.get(NATS_MESSAGE_ID);
         let event = id.and_then(|id| id.as_str().strip_prefix(&self.source)?.split('/').next());
         let event = event.and_then(|event| event.parse::<u64>().ok());
-        let event = event.with_context(|| format!("the last message of {subject} is not from this channel of this node; choose a subject of its own"))?;
+        let Some(event) = event else {
+            return Err(BridgeError::ForeignMessage { subject: self.bridge.subject.to_owned() });
+        };
         let time = last.headers.get(TIME).and_then(|time| text::time(time.as_str()).ok());
-        Ok(match self.export.from {
+        Ok(match self.from {
             Some(from) if from > event.saturating_add(1) => ExportPosition::At(from),
             _ => ExportPosition::After { event, time },
         })
     }
 
     /// The position for a subject without messages.
-    fn position_in_empty(&self, info: &Info) -> anyhow::Result<ExportPosition> {
-        let (subject, from) = (&self.export.bridge.subject, self.export.from);
+    fn position_in_empty(&self, info: &Info) -> Result<ExportPosition, BridgeError> {
+        let subject = self.bridge.subject;
+        let from = self.from;
         let has_all = info.state.messages == info.state.last_sequence;
         match (self.position, from) {
             (Some(position), _) if !has_all => Ok(position),
-            (None, None) if info.config.retention != RetentionPolicy::Limits => Err(anyhow!(
-                "the stream of {subject} removes consumed messages (retention workqueue or interest), so a restart can't find \
-                 the last exported event; use a stream with retention limits, or pass --from NUMBER at each start"
-            )),
+            (None, None) if info.config.retention != RetentionPolicy::Limits => {
+                Err(BridgeError::Retention { subject: subject.to_owned() })
+            }
             _ if has_all => Ok(ExportPosition::At(from.unwrap_or(1))),
             (_, Some(from)) => {
-                say!(
-                    "cmtp: {subject} is empty and its stream has discarded messages; starting at event {from}, even if it was \
+                self.bridge.warn(&format!(
+                    "{subject} is empty and its stream has discarded messages; starting at event {from}, even if it was \
                      exported before. Remove --from before the next start"
-                );
+                ));
                 Ok(ExportPosition::At(from))
             }
-            (_, None) => Err(anyhow!(
-                "the stream has discarded messages and has none of {subject}, so the last exported event is unknown; pass \
-                 --from NUMBER for one start"
-            )),
+            (_, None) => Err(BridgeError::Discarded { subject: subject.to_owned() }),
         }
     }
 
@@ -217,7 +186,7 @@ impl Exporter<'_> {
             let message = message(event)
                 .message_id(format!("{}{}{suffix}", self.source, event.sequence()))
                 .expected_last_subject_sequence(end.sequence);
-            let sent = self.context.send_publish(self.export.bridge.subject.clone(), message).await;
+            let sent = self.context.send_publish(self.bridge.subject.to_owned(), message).await;
             match async { sent?.await }.await {
                 // The server remembers an id for its duplicate window, even after a purge, and has
                 // stored nothing.

@@ -1,4 +1,4 @@
-//! `cmtp jetstream import`.
+//! The import from JetStream.
 //!
 //! A redelivered message produces the same request, which the node executes once (IDM-2). The
 //! request id is derived from the stream, the sequence, and a time in the durable consumer's
@@ -11,11 +11,11 @@ mod history;
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::anyhow;
 use async_nats::HeaderMap;
 use async_nats::jetstream::{Context, Message};
-use clap::Args;
-use cmtp_client::{Beginning, Channel, Events, EventsError, Request};
+use cmtp_base::program::Shutdown;
+use cmtp_client_core::{Beginning, Events, EventsError, Request};
+use cmtp_codec::display::printable;
 use cmtp_codec::{Digest, Field, Fqmn};
 use cmtp_spec::limits;
 use futures::{StreamExt, TryStreamExt};
@@ -23,138 +23,122 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Builder;
 
-use crate::channels::channel_target;
-use crate::commands::jetstream::import::consumer::{Durable, Pull};
-use crate::commands::jetstream::import::history::RestoreDetector;
-use crate::commands::jetstream::{BridgeArgs, Halt, retry};
-use crate::exit::{Exit, Failure, Outcome};
-use crate::remote::{Remote, Stopped, check_write};
-use crate::terminal::printable;
+use crate::bridge::Bridge;
+use crate::error::{BridgeError, Halt};
+use crate::import::consumer::{Durable, Pull};
+use crate::import::history::RestoreDetector;
 
-/// Publish a JetStream subject's messages to a channel, exactly once and in order.
-///
-/// Runs until it is stopped. It creates a durable consumer and resumes from it. The subject may
-/// contain * and >; each message's subject becomes the event's key. It reports messages that the
-/// stream discarded before they were copied. It exits if the node was restored from a backup, or if
-/// a failure left messages in flight for more than 45 minutes.
-///
-///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
-///
-/// Exit codes: 1 rejected by the node or it can't resume safely, 2 usage error, 3 the node or NATS
-/// is unreachable, 130 Ctrl-C, 143 SIGTERM.
-#[derive(Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Import {
-    #[command(flatten)]
-    bridge: BridgeArgs,
-    /// The stream to read. Needed for a mirror, for a stream with sources only, and if several
-    /// streams match the subject.
-    #[arg(long, value_name = "NAME")]
-    stream: Option<String>,
-    /// Skip the messages before this stream sequence. It applies only when the consumer is created,
-    /// and is then needed unless the stream or the channel is empty.
-    #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
-    from: Option<u64>,
-    /// Number of messages in flight, 1 to 256. More than one is faster, but may reorder events.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
-    concurrency: u16,
+/// Publishes a subject's messages to a channel, exactly once.
+pub struct Import<'a> {
+    /// The two ends. The target is the channel's write form.
+    pub bridge: Bridge<'a>,
+    /// The channel's read form, with which a first import checks that the channel is empty.
+    pub events: &'a Fqmn,
+    /// The stream to read. By default, it is the only one that has the subject.
+    pub stream: Option<&'a str>,
+    /// The stream sequence at which a new consumer starts, from 1.
+    pub from: Option<u64>,
+    /// The number of messages in flight, from 1. More than one may reorder events.
+    pub concurrency: u16,
 }
 
 /// A running import.
 struct Importer<'a> {
-    channel: &'a Channel,
-    target: &'a Fqmn,
+    bridge: &'a Bridge<'a>,
     concurrency: usize,
     history: RestoreDetector,
     /// Cancelled by a stop signal.
     stop: &'a CancellationToken,
 }
 
-impl Import {
-    pub(super) fn run(self) -> Outcome {
-        let BridgeArgs { url, caller, .. } = &self.bridge;
-        url.check_direct("a JetStream bridge")?;
-        let target = channel_target(url, "0xEW").map_err(Failure::usage)?;
-        Remote::new(caller, url).run_with_shutdown(&target, async |channel, shutdown| {
-            let mut durable = shutdown.or(self.open(channel, &target)).await??;
-            let stop = CancellationToken::new();
-            let importer = Importer {
-                channel,
-                target: &target,
-                concurrency: self.concurrency.into(),
-                history: RestoreDetector::default(),
-                stop: &stop,
-            };
-            let mut work = pin!(importer.run(&mut durable));
-            let signal = match shutdown.or(&mut work).await {
-                Ok(ended) => return ended,
-                Err(signal) => signal,
-            };
-            // A message that is published but not acknowledged would come twice after a long stop.
-            stop.cancel();
-            let _best_effort = shutdown.or(timeout(GRACE, work)).await;
-            Err(signal.into())
-        })
+impl Import<'_> {
+    /// Copies messages until a stop signal arrives, and then finishes those in flight.
+    ///
+    /// # Errors
+    /// [`BridgeError`] for the signal, and for a failure that a retry can't fix.
+    pub async fn run(&self, shutdown: &mut Shutdown) -> Result<(), BridgeError> {
+        let mut durable = shutdown.or(self.open()).await.map_err(BridgeError::Signal)??;
+        let stop = CancellationToken::new();
+        let importer = Importer {
+            bridge: &self.bridge,
+            concurrency: self.concurrency.into(),
+            history: RestoreDetector::default(),
+            stop: &stop,
+        };
+        let mut work = pin!(importer.run(&mut durable));
+        let signal = match shutdown.or(&mut work).await {
+            Ok(ended) => return ended,
+            Err(signal) => signal,
+        };
+        // A message that is published but not acknowledged would come twice after a long stop.
+        stop.cancel();
+        let _best_effort = shutdown.or(timeout(GRACE, work)).await;
+        Err(BridgeError::Signal(signal))
     }
 
-    async fn open(&self, channel: &Channel, target: &Fqmn) -> Result<Durable<'_>, Stopped> {
-        let name = format!("cmtp-{}", self.bridge.fingerprint(channel, target).await?);
-        let context = self.bridge.connect().await?;
-        let stream = match &self.stream {
-            Some(stream) => self.check_stream(&context, stream).await.map(|()| stream.clone())?,
-            None => self.bridge.find_stream(&context).await?,
+    async fn open(&self) -> Result<Durable<'_>, BridgeError> {
+        let bridge = &self.bridge;
+        let name = format!("cmtp-{}", bridge.fingerprint().await?);
+        let context = bridge.connect().await?;
+        let stream = match self.stream {
+            Some(stream) => {
+                self.check_stream(&context, stream).await.map(|()| stream.to_owned())?
+            }
+            None => bridge.find_stream(&context).await?,
         };
-        let durable = Durable::new(self, context, stream, name, format!("to {target}"));
-        if self.from.is_none() && retry("JetStream", async || durable.may_repeat().await).await? {
-            self.check_first_import(channel, durable.stream()).await?;
+        let durable = Durable::new(self, context, stream, name, format!("to {}", bridge.target));
+        if self.from.is_none()
+            && bridge.retry("JetStream", async || durable.may_repeat().await).await?
+        {
+            self.check_first_import(durable.stream()).await?;
         }
         Ok(durable)
     }
 
     /// Fails unless the channel is empty, because a removed consumer leaves no trace in NATS.
-    async fn check_first_import(&self, channel: &Channel, stream: &str) -> Result<(), Stopped> {
-        let target = channel_target(&self.bridge.url, "0xE")?;
-        let mut events = Events::new(channel.clone(), target, Beginning::Now);
+    async fn check_first_import(&self, stream: &str) -> Result<(), BridgeError> {
+        let mut events =
+            Events::new(self.bridge.channel.clone(), self.events.clone(), Beginning::Now);
         let cause = match events.subscribe().await {
             Ok(()) if events.previous() == Some(0) => return Ok(()),
             Ok(()) => "the channel has events",
             Err(EventsError::Refused(_)) => "import may not read the channel",
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(BridgeError::Events(error)),
         };
-        let error = anyhow!(
-            "stream {} has no consumer for this import, and {cause}, so its messages may be published already. \
-             Start import once with --from and the first sequence that the channel lacks, or with --from 1 for all",
-            printable(stream)
-        );
-        Err(Stopped::Failed(Failure::new(Exit::Rejected, error)))
+        Err(BridgeError::MayRepeat { stream: printable(stream), cause })
     }
 
     /// Checks that a stream can have messages of the subject. The server would accept a consumer
     /// that never gets any.
-    async fn check_stream(&self, context: &Context, name: &str) -> Result<(), Stopped> {
+    async fn check_stream(&self, context: &Context, name: &str) -> Result<(), BridgeError> {
         if self.bridge.streams(context).await?.iter().any(|found| found == name) {
             return Ok(());
         }
-        let stream = context.get_stream(name).await.map_err(|error| {
-            let error = printable(&error.to_string());
-            anyhow!("--stream {name}: {error}; list the streams: nats stream ls")
-        })?;
+        let stream =
+            context.get_stream(name).await.map_err(|error| BridgeError::UnknownStream {
+                stream: name.to_owned(),
+                cause: printable(&error.to_string()),
+            })?;
         let config = &stream.cached_info().config;
         if config.mirror.is_some() || config.sources.is_some() || config.subject_transform.is_some()
         {
             return Ok(());
         }
-        let (subject, has) = (&self.bridge.subject, printable(&config.subjects.join(", ")));
-        Err(anyhow!("--stream {name} has no subject that matches {subject}; it has {has}").into())
+        Err(BridgeError::WrongStream {
+            stream: name.to_owned(),
+            subject: self.bridge.subject.to_owned(),
+            has: printable(&config.subjects.join(", ")),
+        })
     }
 }
 
 impl Importer<'_> {
-    async fn run(&self, durable: &mut Durable<'_>) -> Result<(), Stopped> {
+    async fn run(&self, durable: &mut Durable<'_>) -> Result<(), BridgeError> {
         let label = format!("stream {}", durable.stream());
-        let ended =
-            retry(&label, async || self.copy(durable).await.inspect_err(|_| durable.failed()))
-                .await;
+        let ended = self
+            .bridge
+            .retry(&label, async || self.copy(durable).await.inspect_err(|_| durable.failed()))
+            .await;
         // If this fails, the next start has an older position and may report a false gap.
         let _best_effort = timeout(GRACE, durable.save(&self.history)).await;
         ended
@@ -164,7 +148,7 @@ impl Importer<'_> {
         // An idle import checks the node too: events that a restore has lost are missing either
         // way.
         while let Some(checked) =
-            self.stop.run_until_cancelled(self.history.check(self.channel)).await
+            self.stop.run_until_cancelled(self.history.check(self.bridge.channel)).await
         {
             checked?;
             let pull = durable.prepare(&self.history).await?;
@@ -199,15 +183,18 @@ impl Importer<'_> {
 
     /// Publishes and acknowledges a message, and returns its stream sequence.
     async fn publish(&self, message: Message, id_time: u64) -> Result<u64, Halt> {
-        let request = request(&message, self.target, id_time)?;
+        let request = request(&message, self.bridge.target, id_time)?;
         // This only ends the pull request; `copy` reports the restore.
         let lost = || Halt::nats("the node was restored");
-        self.history.check(self.channel).await?;
+        self.history.check(self.bridge.channel).await?;
         if self.history.is_restored() {
             return Err(lost());
         }
         let before = self.history.last_event();
-        let response = check_write(self.target, self.channel.call(request).await)?;
+        let response = self.bridge.channel.call(request).await.map_err(BridgeError::Write)?;
+        if response.refused_at().is_some() {
+            return Err(BridgeError::Rejected(Box::new(response)).into());
+        }
         self.history.published(before, &response);
         if self.history.is_restored() {
             return Err(lost());
@@ -217,9 +204,9 @@ impl Importer<'_> {
     }
 }
 
-fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
+fn request(message: &Message, target: &Fqmn, time: u64) -> Result<Request, BridgeError> {
     let info =
-        message.info().map_err(|error| anyhow!("a message is not from JetStream: {error}"))?;
+        message.info().map_err(|error| BridgeError::NotJetStream { cause: error.to_string() })?;
     // Include the publish time: a server that lost its last messages reuses their sequences.
     let origin = format!(
         "{} {}:{} {}",
@@ -241,7 +228,7 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
     let content_type = content_type.and_then(|it| Field::new("content-type", it.to_string()).ok());
     let mut request = Request::new(target.clone())
         .body(message.payload.clone())
-        .field(Field::new("key", message.subject.to_string())?);
+        .field(Field::new("key", message.subject.to_string()).map_err(BridgeError::InvalidKey)?);
     if let Some(content_type) = content_type {
         request = request.field(content_type);
     }

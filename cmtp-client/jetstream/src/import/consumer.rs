@@ -3,25 +3,22 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
 use async_nats::datetime::DateTime;
 use async_nats::jetstream::Context;
 use async_nats::jetstream::consumer::{AckPolicy, Config, DeliverPolicy, Info, PullConsumer, pull};
 use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::{self, RetentionPolicy, Stream};
+use cmtp_codec::display::printable;
 use jiff::Timestamp;
 
-use crate::commands::jetstream::Halt;
-use crate::commands::jetstream::import::gaps::Gaps;
-use crate::commands::jetstream::import::history::RestoreDetector;
-use crate::commands::jetstream::import::{Import, VALID};
-use crate::exit::{Exit, Failure};
-use crate::remote::Stopped;
-use crate::terminal::{printable, say};
+use crate::error::{BridgeError, Halt};
+use crate::import::gaps::Gaps;
+use crate::import::history::RestoreDetector;
+use crate::import::{Import, VALID};
 
 /// A durable consumer, which is created if it does not exist.
 pub(super) struct Durable<'a> {
-    import: &'a Import,
+    import: &'a Import<'a>,
     context: Context,
     stream: String,
     name: String,
@@ -51,7 +48,7 @@ pub(super) struct Pull {
 
 impl<'a> Durable<'a> {
     pub(super) const fn new(
-        import: &'a Import,
+        import: &'a Import<'a>,
         context: Context,
         stream: String,
         name: String,
@@ -65,15 +62,13 @@ impl<'a> Durable<'a> {
     }
 
     /// Returns the error for `cause`, with the steps to continue.
-    pub(super) fn cannot_resume(&self, cause: &str) -> Halt {
-        let stream = printable(&self.stream);
-        let position = self.progress.as_ref().map_or(0, |progress| progress.position);
-        let error = anyhow!(
-            "{cause}; import has read stream {stream} up to sequence {position}. Find the first message that the channel lacks, \
-             run `nats consumer rm {stream} {}`, and start import with --from SEQUENCE",
-            self.name
-        );
-        Stopped::Failed(Failure::new(Exit::Rejected, error)).into()
+    pub(super) fn cannot_resume(&self, cause: &'static str) -> Halt {
+        Halt::Fatal(BridgeError::CannotResume {
+            cause,
+            stream: printable(&self.stream),
+            consumer: self.name.clone(),
+            position: self.progress.as_ref().map_or(0, |progress| progress.position),
+        })
     }
 
     /// Notes that the messages in flight may or may not be published.
@@ -202,7 +197,7 @@ impl<'a> Durable<'a> {
         let consumer = stream.create_consumer(Config {
             durable_name: Some(self.name.clone()),
             description: Some(self.description.clone()),
-            filter_subject: self.import.bridge.subject.clone(),
+            filter_subject: self.import.bridge.subject.to_owned(),
             deliver_policy: match start {
                 // A work queue has no acknowledged messages, and allows no other policy.
                 Some(_) if is_queue && self.progress.is_some() => DeliverPolicy::All,
@@ -218,14 +213,14 @@ impl<'a> Durable<'a> {
         let info = consumer.await.map_err(Halt::nats)?.cached_info().clone();
         let (stream, name) = (printable(&self.stream), &self.name);
         if self.progress.is_some() {
-            say!(
-                "cmtp: stream {stream}: consumer {name} was removed; resuming at sequence {first}"
-            );
+            self.import.bridge.warn(&format!(
+                "stream {stream}: consumer {name} was removed; resuming at sequence {first}"
+            ));
         } else if state.messages > 0 {
-            say!(
-                "cmtp: stream {stream}: created consumer {name}; importing from sequence {first}, even if an earlier consumer \
+            self.import.bridge.warn(&format!(
+                "stream {stream}: created consumer {name}; importing from sequence {first}, even if an earlier consumer \
                  did that"
-            );
+            ));
         }
         Ok(info)
     }
@@ -245,7 +240,7 @@ impl<'a> Durable<'a> {
         let progress = self.progress.insert(progress);
         let is_idle = info.num_pending == 0 && info.num_ack_pending == 0;
         if let Some(gap) = progress.gaps.check(stream, is_idle) {
-            say!("cmtp: stream {}: {gap}", printable(&self.stream));
+            self.import.bridge.warn(&format!("stream {}: {gap}", printable(&self.stream)));
         }
         let done =
             if info.num_ack_pending == 0 { u64::MAX } else { info.ack_floor.stream_sequence };
@@ -264,20 +259,21 @@ impl<'a> Durable<'a> {
         history: &RestoreDetector,
     ) -> Result<Progress, Halt> {
         let Config { metadata, inactive_threshold, deliver_policy, .. } = &info.config;
-        let id_time = number(metadata, ID_TIME)
-            .context("the consumer has no metadata; nats-server 2.10 or later is required")?;
+        let id_time = number(metadata, ID_TIME).ok_or(BridgeError::NoMetadata)?;
         history.read(metadata);
         let (label, name) = (printable(&self.stream), &self.name);
         if !inactive_threshold.is_zero() {
-            say!(
-                "cmtp: stream {label}: the server removes consumer {name} after {inactive_threshold:?} without an import, and the \
+            self.import.bridge.warn(&format!(
+                "stream {label}: the server removes consumer {name} after {inactive_threshold:?} without an import, and the \
                  next start then imports every message again; remove inactive_threshold from the stream's consumer limits"
-            );
+            ));
         }
         let is_start =
             |start_sequence| *deliver_policy == DeliverPolicy::ByStartSequence { start_sequence };
         if self.import.from.is_some_and(|from| !is_start(from)) {
-            say!("cmtp: stream {label}: --from is ignored, because consumer {name} exists");
+            self.import.bridge.warn(&format!(
+                "stream {label}: --from is ignored, because consumer {name} exists"
+            ));
         }
         // The server moves the ack floor past discarded messages, so below the stream's first
         // message it proves nothing.
@@ -289,7 +285,7 @@ impl<'a> Durable<'a> {
             saved => saved.unwrap_or(floor),
         };
         let position = position.min(stream.state.last_sequence);
-        let gaps = Gaps::new(&self.import.bridge.subject, position);
+        let gaps = Gaps::new(self.import.bridge.subject, position);
         Ok(Progress { stream_created: stream.created, position, id_time, gaps })
     }
 }

@@ -7,16 +7,14 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 
-use anyhow::Context as _;
-use cmtp_client::{Answer, Channel, Request};
+use cmtp_client_core::{Answer, Channel, Request};
 use cmtp_codec::Fqmn;
 use cmtp_codec::log::{Growth, parse_log_origin};
 use cmtp_spec::{FieldIndex, Status, binding};
 
-use crate::commands::jetstream::import::VALID;
-use crate::commands::jetstream::import::consumer::number;
-use crate::rejection::{Rejection, failed};
-use crate::remote::Stopped;
+use crate::error::BridgeError;
+use crate::import::VALID;
+use crate::import::consumer::number;
 
 /// The import's record of the node's history. Concurrent writes share it.
 #[derive(Default)]
@@ -43,21 +41,20 @@ impl RestoreDetector {
     ///
     /// A write that is in flight during a restore can't bypass this: it expires before the restored
     /// node accepts writes.
-    pub(super) async fn check(&self, channel: &Channel) -> Result<(), Stopped> {
-        let unreachable = |error| Stopped::Failed(failed(error));
-        channel.connect_within(VALID).await.map_err(unreachable)?;
+    pub(super) async fn check(&self, channel: &Channel) -> Result<(), BridgeError> {
+        channel.connect_within(VALID).await.map_err(BridgeError::Read)?;
         let connection = channel.reconnects();
         if self.checked.get() == Some(connection) {
             return Ok(());
         }
         // [LOG-10] Every caller with a token may request this. A node without a log returns 501.
-        let target = Fqmn::parse(binding::LOG_CHECKPOINT).context("the target is invalid")?;
+        let target = Fqmn::parse(binding::LOG_CHECKPOINT).map_err(BridgeError::InvalidTarget)?;
         let request = Request::new(target).valid_for(VALID);
-        let response = channel.call(request).await.map_err(unreachable)?;
-        match Rejection::of(&response) {
-            None => self.saw_log(log_of(&response).context("the node's checkpoint is invalid")?),
+        let response = channel.call(request).await.map_err(BridgeError::Read)?;
+        match response.refused_at() {
+            None => self.saw_log(log_of(&response).ok_or(BridgeError::InvalidCheckpoint)?),
             Some(_) if response.status() == Status::NOT_IMPLEMENTED => {}
-            Some(rejection) => return Err(Stopped::Rejected(Box::new(rejection), None)),
+            Some(_) => return Err(BridgeError::Rejected(Box::new(response))),
         }
         self.checked.set(Some(connection));
         Ok(())

@@ -12,7 +12,6 @@ pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod id;
 pub(crate) mod inspect;
-#[path = "../../../jetstream/src/lib.rs"]
 pub(crate) mod jetstream;
 pub(crate) mod login;
 pub(crate) mod ls;

@@ -152,7 +152,7 @@ pub(crate) enum Stopped {
 
 impl Stopped {
     /// Wraps the rejection if there is one, and otherwise the error.
-    fn new(rejection: Option<Rejection>, error: impl Into<anyhow::Error>) -> Self {
+    pub(crate) fn new(rejection: Option<Rejection>, error: impl Into<anyhow::Error>) -> Self {
         match rejection {
             Some(rejection) => Self::Rejected(Box::new(rejection), None),
             None => Self::Failed(error.into().into()),
