@@ -1290,6 +1290,10 @@ pub mod binding {
     pub const USER_HEADER: &str = "cmtp-user";
     /// Start of `detail` if an error status is that of an HTTP service, or of an API on NATS.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
+    /// Part of `detail` before the reason that the body of a service's error is omitted.
+    pub const DETAIL_OMISSION_START: &str = "; its body ";
+    /// End of `detail` if the body of a service's error is omitted.
+    pub const DETAIL_OMISSION_END: &str = " and is omitted";
     /// Literal field of a serve layer: the code of a NATS micro error; public on a target route, and otherwise private.
     pub const SERVICE_ERROR_CODE: &str = "service-error-code";
     /// Literal private field of a serve layer: the text of a NATS micro error.

@@ -22,7 +22,8 @@ pub fn service_error_text(layer: &Layer, is_from_peer: bool) -> Option<String> {
     }
     // [HTP-10] The detail has the error in the service's terms, and then says whether the body is omitted.
     let detail = layer.text(FieldIndex::DETAIL).unwrap_or_default();
-    let (stated, omission) = detail.split_at(detail.rfind("; its body ").unwrap_or(detail.len()));
+    let omission_at = detail.rfind(binding::DETAIL_OMISSION_START).unwrap_or(detail.len());
+    let (stated, omission) = detail.split_at(omission_at);
     let number = layer.status.0.to_string();
     if parts.is_empty() {
         let stated = stated.strip_prefix(binding::HTTP_SERVICE_ERROR);

@@ -40,7 +40,11 @@ impl ServiceError {
         ErrorResponse { headers, mut fields, body, is_write, is_harmless }: ErrorResponse<'_>,
     ) -> Result<Refusal, Refusal> {
         if let Err(cause) = &body {
-            self.text = format!("{}; its body {cause} and is omitted", self.text);
+            self.text.extend([
+                binding::DETAIL_OMISSION_START,
+                cause.as_str(),
+                binding::DETAIL_OMISSION_END,
+            ]);
             fields.retain(|field| !field.name.as_str().starts_with("content-"));
         }
         let retry_after = headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());

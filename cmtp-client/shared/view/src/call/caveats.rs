@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::{Attribution, is_service_error};
 use cmtp_codec::{Body, Layer, Link};
-use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
+use cmtp_spec::{FieldIndex, LayerFlags, Status, Step, binding};
 
 use crate::call::Call;
 use crate::cut::Cut;
@@ -134,7 +134,7 @@ impl Call<'_> {
         let serve = serve.filter(|it| is_service_error(it) && it.body == Body::Absent);
         serve
             .and_then(|it| it.text(FieldIndex::DETAIL))
-            .is_some_and(|it| it.ends_with(" and is omitted"))
+            .is_some_and(|it| it.ends_with(binding::DETAIL_OMISSION_END))
     }
 
     fn has_passed(&self, step: Step) -> bool {
