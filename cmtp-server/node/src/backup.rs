@@ -112,7 +112,7 @@ pub fn is_copy(data: &Path) -> bool {
 /// Whether `data` is a backup from before 0.1.0. Its note promises an hour without any write, in which
 /// the operator of that release resets subscribers.
 pub(crate) fn promises_pause(data: &Path) -> bool {
-    fs::read_to_string(data.join(COPIED)).is_ok_and(|note| note.contains("serves no writes"))
+    fs::read_to_string(data.join(COPIED)).is_ok_and(|note| note.contains(OLD_PAUSE))
 }
 
 /// Whether `data` is a backup of a running node that no restore has prepared.
@@ -399,8 +399,10 @@ pub enum BackupError {
 
 /// The marker file in a backup of a running node.
 const COPIED: &str = "copied-while-running";
-/// The marker's last line, until a restore rewrites it.
+/// The marker's last line, until a restore rewrites it. Stored backups have it, so it must not change.
 const NEEDS_RESTORE: &str = "Otherwise, restore it with `cmtpd restore`.\n";
+/// Words that only a marker from before 0.1.0 has.
+const OLD_PAUSE: &str = "serves no writes";
 /// The subdirectory that holds a backup until it is complete.
 const UNFINISHED: &str = "unfinished";
 /// The key files. They are the node's identity, so a backup is useless without them.

@@ -471,7 +471,7 @@ fn announce(options: &Serve, address: SocketAddr, did: PublicKey) -> anyhow::Res
         tracing::info!(%address, %did, "cmtpd listens");
     } else {
         print_line(format_args!(
-            "cmtpd listens on {address} as {did} ({})",
+            "{LISTENS_ON}{address} as {did} ({})",
             first_call_hint(address, did)
         ))?;
     }
@@ -527,6 +527,8 @@ impl ListenerThread {
     }
 }
 
+/// The start of the first line of output. The demo reads the address after it.
+pub(crate) const LISTENS_ON: &str = "cmtpd listens on ";
 const AFTER_HELP: &str = "\
 Run `cmtpd init` to create a configuration file that documents every key and its default. Flags override the file.
 

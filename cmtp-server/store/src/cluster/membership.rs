@@ -28,8 +28,7 @@ pub enum MembershipError {
     Changed(MemberId),
     #[error("member {0} is the only voter, so it cannot be removed")]
     LastVoter(MemberId),
-    /// `cluster remove` recognizes this text.
-    #[error("member {0} leads the cluster; run `cmtpd cluster transfer` first")]
+    #[error("member {0} {end}", end = Self::LEADER_END)]
     Leader(MemberId),
     #[error(
         "without member {0}, the reachable voters would not be a majority; start or remove the \
@@ -38,6 +37,12 @@ pub enum MembershipError {
     NoMajority(MemberId),
     #[error("member {0} is not reachable, so its release is unknown; start or remove it first")]
     Unreachable(MemberId),
+}
+
+impl MembershipError {
+    /// The end of the message of [`Self::Leader`]. An error crosses the member port only as text, and
+    /// `cluster remove` of another release recognizes it by these words, so they must not change.
+    pub const LEADER_END: &str = "leads the cluster; run `cmtpd cluster transfer` first";
 }
 
 impl Epoch {

@@ -103,7 +103,9 @@ impl Admin {
         let remove = async || self.command::<bool>(LeaderCommand::Remove(id)).await.map(drop);
         match remove().await {
             // A leader gives this error only after all other checks have passed.
-            Err(error) if error.to_string() == MembershipError::Leader(id).to_string() => {
+            Err(ClusterError::Request(error))
+                if error.to_string().ends_with(MembershipError::LEADER_END) =>
+            {
                 self.transfer(None).await?;
                 remove().await
             }

@@ -15,6 +15,7 @@ use cmtp_server::cluster::{self, Admin, MemberAddress};
 use cmtp_spec::binding;
 
 use crate::demo::{grant, indent, text, verify};
+use crate::serve::LISTENS_ON;
 use crate::terminal::print_line;
 
 /// A member's process, which is killed when this is dropped.
@@ -113,8 +114,7 @@ impl MemberProcess {
         let child = command.env("RUST_LOG", "off").stdout(Stdio::piped()).spawn()?;
         let (mut process, mut line) = (Self { child, address: String::new() }, String::new());
         BufReader::new(process.child.stdout.take().context("no output")?).read_line(&mut line)?;
-        let address =
-            line.strip_prefix("cmtpd listens on ").and_then(|rest| rest.split(' ').next());
+        let address = line.strip_prefix(LISTENS_ON).and_then(|rest| rest.split(' ').next());
         process.address = address.context("a member did not start")?.to_owned();
         Ok(process)
     }
