@@ -34,7 +34,7 @@ pub use self::upkeep::ProofUpkeep;
 pub use self::user::{ClientAddress, Share, User};
 // Only `cmtpd` needs the rest.
 pub use self::{
-    backend::credential_watch::CredentialWatch,
+    backend::credential_watch::{CredentialWatch, Invalidation},
     backend::link_token::LinkToken,
     backend::local::{LocalNode, SecretSides},
     backend::routes::Route,

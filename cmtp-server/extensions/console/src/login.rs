@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
-use cmtp_client_door::Problem;
+use cmtp_client_door::{Invalidation, Problem};
 use cmtp_codec::http::{ApiName, ConsoleRequest, DoorUser};
 use cmtp_server_core::config::{ApiKey, Config, ConsoleSettings};
 use cmtp_server_gateway::site::{AuthState, Visit};
@@ -24,7 +24,7 @@ pub(super) struct Viewer {
     pub(super) user: Arc<DoorUser>,
     pub(super) reach: Reach,
     /// Ends with the credential, and gives the reason.
-    pub(super) invalidated: Shared<BoxFuture<'static, &'static str>>,
+    pub(super) invalidated: Shared<BoxFuture<'static, Invalidation>>,
 }
 
 /// [LOK-5] The calls that a credential can show at most. The policies decide within that.

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use cmtp_client_audit::summary::Sender;
-use cmtp_client_door::{CredentialWatch, Problem};
+use cmtp_client_door::{CredentialWatch, Invalidation, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
 use cmtp_policy::User;
@@ -211,7 +211,7 @@ pub(super) fn check_permit(
 }
 
 /// [LOK-7] Waits until `viewer` may no longer look at `target`, or a reload has moved calls out of `tab`.
-async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, tab: Tab, target: Fqmn) -> &'static str {
+async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, tab: Tab, target: Fqmn) -> Invalidation {
     let is_permitted = |it: Arc<Current>| {
         let config = &it.live.config;
         config.console.is_some()
@@ -222,7 +222,7 @@ async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, tab: Tab, target: Fqmn)
     while node.current().is_ok_and(is_permitted) {
         sleep(RECHECK_INTERVAL).await;
     }
-    "the node no longer permits this request"
+    Invalidation::PermissionWithdrawn
 }
 
 /// Returns the error in the response to a look that has failed.

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use cmtp_client_core::in_process::ErrorWord;
-use cmtp_client_door::Problem;
+use cmtp_client_door::{Invalidation, Problem};
 use cmtp_codec::Digest;
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_server_core::access::issuers::{
@@ -286,7 +286,7 @@ impl Authenticator {
     pub fn invalidated(
         &self,
         identity: UserIdentity,
-    ) -> impl Future<Output = &'static str> + use<> {
+    ) -> impl Future<Output = Invalidation> + use<> {
         let mut keys = self.keys.subscribe();
         let mut current = self.issuers.subscribe();
         let mut allows_anonymous = self.allows_anonymous.subscribe();
@@ -295,24 +295,24 @@ impl Authenticator {
             match identity.credential {
                 Credential::None => {
                     let _or_stopped = allows_anonymous.wait_for(|it| !it).await;
-                    "anonymous calls are no longer allowed"
+                    Invalidation::AnonymousClosed
                 }
                 Credential::Unchecked => {
                     let _or_stopped = leaves_auth.wait_for(|it| !it).await;
-                    "the node now checks the credentials of this API's callers"
+                    Invalidation::NowChecked
                 }
                 Credential::Key { hash, expires, since } => {
                     let own = KnownKey { user: identity.user, expires, since };
                     let changed = async {
                         match keys.wait_for(|it| it.get(&hash) != Some(&own)).await {
-                            Ok(keys) if keys.contains_key(&hash) => KEY_CHANGED,
-                            _ => "the API key was removed",
+                            Ok(keys) if keys.contains_key(&hash) => Invalidation::KeyChanged,
+                            _ => Invalidation::KeyRemoved,
                         }
                     };
                     let Some(expires) = expires else { return changed.await };
                     tokio::select! {
                         biased;
-                        () = clock::sleep_until(Micros::from_seconds(expires).0) => KEY_EXPIRED,
+                        () = clock::sleep_until(Micros::from_seconds(expires).0) => Invalidation::KeyExpired,
                         reason = changed => reason,
                     }
                 }
@@ -323,8 +323,8 @@ impl Authenticator {
                     };
                     let changed = async { drop(current.wait_for(is_changed).await) };
                     tokio::select! {
-                        () = clock::sleep_until(Micros::from_seconds(expires).0) => "the token has expired",
-                        () = changed => "the settings of the token's issuer have changed",
+                        () = clock::sleep_until(Micros::from_seconds(expires).0) => Invalidation::TokenExpired,
+                        () = changed => Invalidation::IssuerChanged,
                     }
                 }
             }
@@ -395,7 +395,8 @@ impl Authenticator {
         // [DOR-41] An expired key MUST be rejected.
         if expires.is_some_and(|expires| expires <= clock::now_seconds()) {
             return Err(invalid_token(format!(
-                "{KEY_EXPIRED}; ask the operator to replace the key with the ID {}",
+                "{}; ask the operator to replace the key with the ID {}",
+                Invalidation::KeyExpired.text(),
                 ApiKey::id_of(&hash)
             ))
             .with_word(ErrorWord::KeyExpired));
@@ -531,16 +532,19 @@ pub fn unauthorized(detail: impl Into<String>) -> Problem {
 }
 
 /// Returns the error for a request that ends for a `reason` from [`Authenticator::invalidated`].
-pub(crate) fn invalidation_problem(reason: &'static str) -> Problem {
-    // A 401 would tell the client to discard a key that is valid.
-    if reason == KEY_CHANGED { Problem::unavailable(reason) } else { invalid_credential(reason) }
+pub(crate) fn invalidation_problem(reason: Invalidation) -> Problem {
+    match reason {
+        // A 401 would tell the client to discard a key that is valid.
+        Invalidation::KeyChanged => Problem::unavailable(reason.text()),
+        _ => invalid_credential(reason),
+    }
 }
 
 /// Like `invalidation_problem`, but always 401, which no client repeats by itself.
-pub fn invalid_credential(reason: &'static str) -> Problem {
+pub fn invalid_credential(reason: Invalidation) -> Problem {
     match reason {
-        KEY_EXPIRED => unauthorized(reason).with_word(ErrorWord::KeyExpired),
-        _ => unauthorized(reason),
+        Invalidation::KeyExpired => unauthorized(reason.text()).with_word(ErrorWord::KeyExpired),
+        _ => unauthorized(reason.text()),
     }
 }
 
@@ -558,8 +562,6 @@ fn unknown_key(detail: String) -> Problem {
 
 pub(crate) const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str = "no credentials; send an API key or a token as `Authorization: Bearer …`. If the API has its own login, the operator can pass --auth api";
-const KEY_EXPIRED: &str = "the API key has expired";
-const KEY_CHANGED: &str = "the groups or the expiry of the API key have changed";
 const UNKNOWN_KEY: &str = "this server does not know the API key";
 const FOREIGN_KEY: &str = "X-Api-Key is not a key of this server; send the whole key, which starts with cmtp_. If the API checks its own keys, the operator can pass --auth api";
 const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this server trusts. If the API checks its own tokens, the operator can pass --auth api";

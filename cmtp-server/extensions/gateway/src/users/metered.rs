@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use cmtp_client_core::in_process::CutCause;
-use cmtp_client_door::Problem;
+use cmtp_client_door::{Invalidation, Problem};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hyper::body::{Frame, SizeHint};
@@ -21,7 +21,7 @@ pub(crate) struct Metered {
     pub(crate) body: Option<Body>,
     pub(crate) permit: Arc<Permit>,
     /// Ends once the user's credential is no longer valid, and gives the reason.
-    pub(crate) invalidated: Shared<BoxFuture<'static, &'static str>>,
+    pub(crate) invalidated: Shared<BoxFuture<'static, Invalidation>>,
     pub(crate) role: Role,
     /// Whether each frame may become a layer of its own.
     pub(crate) has_messages: bool,
@@ -74,7 +74,7 @@ impl HttpBody for Metered {
             } else {
                 invalid_credential(reason)
             };
-            return Poll::Ready(Some(this.end(problem, reason)));
+            return Poll::Ready(Some(this.end(problem, reason.text())));
         }
         let frame = ready!(polled);
         this.frames += 1;
