@@ -33,7 +33,6 @@ use std::sync::Arc;
 
 use cmtp_spec::KeyUse;
 
-#[doc(hidden)]
 pub use crate::audit::ahead::{Lookahead, VerifiedAhead};
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};

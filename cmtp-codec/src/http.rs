@@ -38,11 +38,8 @@ pub use self::look::ConsoleRequest;
 pub use self::mcp::{McpCall, McpEndpoint, McpEndpointError, McpError, McpHead};
 pub use self::media_type::media_type;
 pub use self::name::{ApiName, ApiNameError};
-pub use self::path::{ApiPath, PathError};
-#[doc(hidden)]
-pub use self::path::{TRUNCATED, path_is_within};
+pub use self::path::{ApiPath, PathError, TRUNCATED, path_is_within};
 pub use self::proof_link::link_secrets;
-#[doc(hidden)]
 pub use self::route::{ApiDescription, RouteDescription};
 pub use self::secrets::Secrets;
 pub use self::url::ApiUrl;

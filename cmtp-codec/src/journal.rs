@@ -17,14 +17,12 @@ mod scan;
 mod sealers;
 
 pub use crate::journal::api_keys::{ApiKeyChange, NotedApiKey};
-#[doc(hidden)]
 pub use crate::journal::base::{Base, KeptSegment};
 pub(crate) use crate::journal::commit::receipt;
 pub use crate::journal::commit::{ALIGN, Commit, PREFIX, body_length, framed};
 pub use crate::journal::erasure::{Degree, Erasure};
 pub(crate) use crate::journal::expiry::BitSet;
 pub use crate::journal::expiry::{Expired, Expiry};
-#[doc(hidden)]
 pub use crate::journal::index_ranges::IndexRanges;
 pub(crate) use crate::journal::masked::MaskedCheck;
 pub use crate::journal::masked::{Masked, MaskedDigest, MaskedPart};

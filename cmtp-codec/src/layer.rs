@@ -152,7 +152,6 @@ impl Layer {
     }
 
     /// [WHD-11] Returns whether a layer for a display has a masked part of which only the box has the content.
-    #[doc(hidden)]
     pub fn lacks_masked_text(&self) -> bool {
         self.body == Body::Withheld(NO_TEXT) || self.private.contains(&Private::Withheld(NO_TEXT))
     }

@@ -28,13 +28,6 @@ impl Unverified<Message> {
         Self::read(file.into(), false).map(|(message, _)| message)
     }
 
-    /// [STO-12] Decodes a partial file, or returns `None` if it has a final seal. The message's seal is the last
-    /// interim seal, with the file's key list.
-    #[doc(hidden)]
-    pub fn from_partial(file: Bytes) -> Result<Option<Self>, StoredError> {
-        Self::read(file, true).map(|(message, is_sealed)| (!is_sealed).then_some(message))
-    }
-
     /// Returns the message, and whether it has its final seal.
     fn read(mut file: Bytes, may_be_partial: bool) -> Result<(Self, bool), StoredError> {
         let in_header = |error| StoredError { error, place: None };
@@ -54,6 +47,17 @@ impl Unverified<Message> {
         }
         Ok((Self::new(message), is_sealed))
     }
+}
+
+/// [STO-12] Decodes a partial file, or returns `None` if it has a final seal.
+///
+/// The message's seal is the last interim seal, with the file's key list.
+///
+/// # Errors
+/// As [`Unverified::from_stored`].
+pub fn read_partial(file: Bytes) -> Result<Option<Unverified<Message>>, StoredError> {
+    let (message, is_sealed) = Unverified::<Message>::read(file, true)?;
+    Ok((!is_sealed).then_some(message))
 }
 
 /// The start of a stored message: the magic bytes and the version.

@@ -29,6 +29,7 @@ use crate::seal::Seal;
 use crate::session::SessionTarget;
 use crate::trust::Verified;
 use crate::verify::forward::ForwardState;
+pub use crate::verify::message::verify_partial;
 use crate::verify::process::{Clock, Resolutions};
 
 /// An incremental verifier for one message. Pass it each layer and seal once, in order.

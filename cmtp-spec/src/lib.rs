@@ -14,7 +14,6 @@ pub use generated::*;
 use core::fmt;
 
 /// One second in microseconds, the protocol's unit of time.
-#[doc(hidden)]
 pub const SECOND: u64 = 1_000_000;
 
 /// Defines a newtype for numbers that a peer may send. Registered values become constants, and

@@ -40,7 +40,7 @@ pub struct VerifiedAhead {
 }
 
 impl Auditor {
-    #[doc(hidden)]
+    /// Copies the current keys, so that another thread can verify the next commits.
     pub fn lookahead(&self) -> Lookahead {
         Lookahead {
             generation: self.generation,
@@ -56,7 +56,6 @@ impl Auditor {
 
     /// Skips the checks that `verified` has passed, unless the keys have changed meanwhile. The commits that it was made
     /// from must be the next ones.
-    #[doc(hidden)]
     pub fn accept_verified(&mut self, verified: VerifiedAhead) {
         let is_current =
             verified.generation == self.generation && verified.signed.start == self.next;

@@ -29,7 +29,6 @@ pub struct Pruned {
 impl Auditor {
     /// Starts with a journal that has this `base`. `tree` has the leaves for which the log has no tiles. Call
     /// this after [`Auditor::log`], and before any entry.
-    #[doc(hidden)]
     pub fn begin_with_base(&mut self, base: Arc<Base>, tree: Levels) {
         self.summary.pruned = Some(Pruned {
             index: base.index,
@@ -50,14 +49,12 @@ impl Auditor {
     }
 
     /// Returns the base, which is the default one for a complete journal.
-    #[doc(hidden)]
     pub fn base(&self) -> &Base {
         &self.base
     }
 
     /// Passes the next entries if they are pruned, but only as far as their tiles are supplied. Returns whether
     /// pruned entries are still next.
-    #[doc(hidden)]
     pub fn pass_pruned(&mut self) -> bool {
         let end = self.base.stored_from(self.next).start;
         loop {

@@ -109,7 +109,6 @@ impl McpEndpoint {
     }
 
     /// Returns the read form of the target of a `DELETE`.
-    #[doc(hidden)]
     pub fn session_target(&self, api: &ApiName) -> Option<Fqmn> {
         Some(ApiPath::parse(&self.path_of(SESSION)).ok()?.target(api, false))
     }

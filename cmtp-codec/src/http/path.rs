@@ -153,7 +153,6 @@ impl<'a> ApiPath<'a> {
 
     /// Returns for each reading the index of the first of `prefixes` that contains it (`[HTP-53]`). A prefix has no
     /// percent-encoding and no final `/`.
-    #[doc(hidden)]
     pub fn first_prefixes<'p>(
         &self,
         prefixes: impl Iterator<Item = &'p str> + Clone,

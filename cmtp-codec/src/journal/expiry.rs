@@ -119,7 +119,6 @@ impl Expired {
 
     /// [PRU-4] Records an erasure note, and returns whether it refers to a message of which `base` has left at most
     /// remnants.
-    #[doc(hidden)]
     pub fn note_pruned_erasure(&mut self, note: &Record, base: &Base) -> bool {
         let pieces = Erasure::read(note).unwrap_or_default().pieces;
         let is_gone = |index: &u64| base.is_pruned(*index) || self.emptied.contains(*index);

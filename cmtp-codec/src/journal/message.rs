@@ -173,7 +173,7 @@ impl MessageReader {
         Masked::show(&self.masked, &mut self.links, self.written);
     }
 
-    #[doc(hidden)]
+    /// Returns [`Self::links`] for a caller that puts withheld parts back.
     pub fn links_mut(&mut self) -> &mut [Link] {
         &mut self.links
     }

@@ -47,7 +47,6 @@ impl Tile {
 
     /// Returns the last tile of each level in a log of `size` leaves, lowest level first. Its width is 0 if the
     /// one before it is full.
-    #[doc(hidden)]
     pub fn after(size: u64) -> impl Iterator<Item = Self> {
         let hashes = std::iter::successors(Some(size), |it| Some(it >> BITS));
         (0..).zip(hashes.take_while(|it| *it > 0)).map(|(level, hashes)| Self {
@@ -58,7 +57,6 @@ impl Tile {
     }
 
     /// Returns the tiles of all levels that have one of `leaves`, in a log that ends with them.
-    #[doc(hidden)]
     pub fn covering(leaves: Range<u64>) -> impl Iterator<Item = Self> {
         Self::after(leaves.end).flat_map(move |last| {
             let first = leaves.start.checked_shr((u32::from(last.level) + 1) * BITS).unwrap_or(0);
@@ -68,7 +66,6 @@ impl Tile {
     }
 
     /// Returns the width of the tile at this position in a log of `size` leaves.
-    #[doc(hidden)]
     pub fn width_in(self, size: u64) -> usize {
         let hashes = size.checked_shr(u32::from(self.level) * BITS).unwrap_or(0);
         Self::of_leaf(self.number.saturating_mul(Self::FULL as u64), hashes).width

@@ -37,7 +37,9 @@ pub trait Message: Serialize + DeserializeOwned {
     }
 
     /// Checks the constraints that the members' types do not express.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// The constraint that the message violates.
     fn check(&self) -> Result<(), &'static str> {
         Ok(())
     }

@@ -101,19 +101,21 @@ impl Unverified<Message> {
         }
         Ok(Verified::new(Replay { message, heads, verdict, standing, process }))
     }
+}
 
-    /// [STO-12] Verifies the result of [`Unverified::from_partial`], under no key list. It is never authentic.
-    #[doc(hidden)]
-    pub fn verify_partial(self) -> Result<Verified<Replay>, Invalid> {
-        let message = self.into_untrusted();
-        let mut verifier = Verifier::new(None, None);
-        let heads = replay(&message, &mut verifier)?;
-        verifier.check_interim(&message.seal)?;
-        let standing = verifier.check_inclusion(&message.seal)?;
-        let verdict = Verdict::Consistent;
-        let process = ProcessVerdict::NotChecked;
-        Ok(Verified::new(Replay { message, heads, verdict, standing, process }))
-    }
+/// [STO-12] Verifies the result of [`read_partial`](crate::read_partial), under no key list. It is never authentic.
+///
+/// # Errors
+/// Returns [`Invalid`] with the location of the first failure.
+pub fn verify_partial(message: Unverified<Message>) -> Result<Verified<Replay>, Invalid> {
+    let message = message.into_untrusted();
+    let mut verifier = Verifier::new(None, None);
+    let heads = replay(&message, &mut verifier)?;
+    verifier.check_interim(&message.seal)?;
+    let standing = verifier.check_inclusion(&message.seal)?;
+    let verdict = Verdict::Consistent;
+    let process = ProcessVerdict::NotChecked;
+    Ok(Verified::new(Replay { message, heads, verdict, standing, process }))
 }
 
 /// The result of verifying a message under one key list.

@@ -1,7 +1,10 @@
 //! [STO-12] The verification of a partial file: the start of a stream, up to an interim seal.
 
 use bytes::Bytes;
-use cmtp_codec::{DecodeErrorKind, KeyList, Replay, StoredHeader, Unverified, Verified};
+use cmtp_codec::{
+    DecodeErrorKind, KeyList, Replay, StoredHeader, Unverified, Verified, read_partial,
+    verify_partial,
+};
 use cmtp_spec::{FieldIndex, FrameType};
 
 use crate::verdict::Expectations;
@@ -19,7 +22,7 @@ pub(crate) fn verify(
     if !may_be_partial || StoredHeader::read(file).is_err() {
         return Ok(None);
     }
-    let read = Unverified::from_partial(file.clone()).map_err(|error| match error.error.kind {
+    let read = read_partial(file.clone()).map_err(|error| match error.error.kind {
         DecodeErrorKind::EndsEarly => UNSEALED.to_owned(),
         _ => error.to_string(),
     });
@@ -32,7 +35,7 @@ pub(crate) fn verify(
     let known =
         || expected.key_lists.iter().map(|it| &**it).filter(fits).max_by_key(|it| it.number);
     message.seal.keys = own.iter().find(fits).or_else(known).map(|it| KeyList::clone(it));
-    Unverified::new(message).verify_partial().map(Some).map_err(|error| error.to_string())
+    verify_partial(Unverified::new(message)).map(Some).map_err(|error| error.to_string())
 }
 
 /// Returns whether some list of the node allows each seal, and none disowns one (RCP-17).

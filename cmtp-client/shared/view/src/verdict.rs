@@ -9,7 +9,7 @@ use cmtp_codec::log::Policy;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{
     DecodeErrorKind, Fault, KeyList, KeyStatus, Link, LogInclusion, Message, Place, ProcessVerdict,
-    PublicKey, Replay, Unverified, Verdict, Verified, without_unknown_parts,
+    PublicKey, Replay, Unverified, Verdict, Verified, read_partial, without_unknown_parts,
 };
 use cmtp_spec::{FieldIndex, binding};
 
@@ -172,7 +172,7 @@ pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
 /// Decodes a stored message without verifying it.
 fn decode(file: &Bytes) -> Option<Message> {
     let known_parts = without_unknown_parts(file).unwrap_or_else(|| file.clone());
-    let partial = || Unverified::from_partial(known_parts.clone()).ok().flatten();
+    let partial = || read_partial(known_parts.clone()).ok().flatten();
     Unverified::from_stored(known_parts.clone())
         .ok()
         .or_else(partial)

@@ -10,7 +10,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use cmtp_base::text::spellings;
 use cmtp_client::door::ProofFile;
-use cmtp_codec::Unverified;
+use cmtp_codec::{Unverified, read_partial};
 use cmtp_spec::limits;
 use cmtp_view::TextSearch;
 use jiff::Timestamp;
@@ -93,7 +93,7 @@ impl Proof {
         let file = Bytes::from(fs::read(&self.path).ok()?);
         let message = match self.file.is_complete {
             true => Unverified::from_stored(file).ok()?,
-            false => Unverified::from_partial(file).ok()??,
+            false => read_partial(file).ok()??,
         };
         let mut search = TextSearch::any_of(spellings(text));
         let is_found =
