@@ -54,10 +54,14 @@
 
 #[cfg(feature = "audit")]
 pub mod audit;
+#[cfg(feature = "bus")]
+pub mod bus;
 #[cfg(feature = "door")]
 pub mod door;
 #[cfg(feature = "https")]
 pub mod https;
+#[cfg(feature = "policy")]
+pub mod policy;
 pub mod session;
 
 pub use cmtp_base::files::{Existing, write_whole};
@@ -68,9 +72,6 @@ pub use cmtp_base::program;
 pub use cmtp_base::{
     StreamTypeError, entropy, hold_records, outside_nonce, read_stream_type, text, without_password,
 };
-#[cfg(feature = "bus")]
-#[doc(inline)]
-pub use cmtp_bus as bus;
 #[cfg(feature = "contracts")]
 pub use cmtp_client_core::contracts;
 #[cfg(feature = "evidence")]
@@ -102,9 +103,6 @@ pub use cmtp_client_core::{
 pub use cmtp_client_core::{NameAction, NameError};
 pub use cmtp_codec::display::{PrintableJson, printable};
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
-#[cfg(feature = "policy")]
-#[doc(inline)]
-pub use cmtp_policy as policy;
 pub use cmtp_spec::Status;
 #[cfg(feature = "view")]
 pub use cmtp_view::{

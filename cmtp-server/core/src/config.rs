@@ -391,7 +391,7 @@ impl Config {
             }
         }
         if let Bus::Nats(url) = &mut self.bus {
-            url.relocate_files(beside);
+            cmtp_bus::relocate_files(url, beside);
         }
     }
 

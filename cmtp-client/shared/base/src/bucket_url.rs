@@ -25,14 +25,12 @@ impl BucketUrl {
     }
 
     /// Returns another location in the same bucket. `prefix` is not checked.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_prefix(&self, prefix: String) -> Self {
         Self { bucket: self.bucket.clone(), prefix }
     }
 
     /// Returns whether `path` has only the characters of an archive's names, and no empty or relative segment.
-    #[doc(hidden)]
     pub fn is_plain(path: &str) -> bool {
         path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./=".contains(&byte))
             && path.split('/').all(|segment| !["", ".", ".."].contains(&segment))

@@ -25,7 +25,6 @@ pub fn micros(span: Duration) -> u64 {
 }
 
 /// A span, or a time since 1970, in microseconds. Conversions to it saturate.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Micros(pub u64);
 

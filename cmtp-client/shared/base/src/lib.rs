@@ -15,14 +15,13 @@ mod journal_lock;
 #[cfg(unix)]
 mod local_mark;
 #[cfg(feature = "manual")]
+pub mod man_command;
+#[cfg(feature = "manual")]
 pub mod manual;
-#[doc(hidden)]
 pub mod parallel;
 #[cfg(feature = "tls")]
-#[doc(hidden)]
 pub mod pem;
 #[cfg(unix)]
-#[doc(hidden)]
 pub mod platform;
 #[cfg(feature = "program")]
 pub mod program;
@@ -32,7 +31,6 @@ mod proxy;
 mod stream_type;
 pub mod text;
 #[cfg(feature = "tls")]
-#[doc(hidden)]
 pub mod tls;
 #[cfg(feature = "quic")]
 mod transport;

@@ -1,7 +1,6 @@
 //! Help, manual pages and shell completions, generated from a command-line definition.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::env;
 
 use clap::builder::StyledStr;
 use clap::{Arg, ArgMatches, Command, CommandFactory, Parser};
@@ -50,44 +49,6 @@ pub fn with_headings(command: Command, groups: &[(&str, &[&'static str])]) -> Co
     }
     template += &format!("{style}Options:{style:#}\n{{options}}{{after-help}}");
     command.help_template(template)
-}
-
-/// Runs a program's `man` command, and returns its output. That is the program's own page, or
-/// nothing if all pages are written to `folder`.
-///
-/// # Errors
-/// [`PagesError`] names the folder.
-#[doc(hidden)]
-pub fn man(mut command: Command, folder: Option<PathBuf>) -> Result<Vec<u8>, PagesError> {
-    command.build();
-    let Some(folder) = folder else { return Ok(page(&command).1) };
-    write_pages(&command, &folder).map_err(|source| PagesError { folder, source })?;
-    Ok(Vec::new())
-}
-
-/// An error in writing manual pages.
-#[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[error("{}", folder.display())]
-pub struct PagesError {
-    folder: PathBuf,
-    source: io::Error,
-}
-
-/// Writes the manual pages of `command` and its subcommands to `folder`, creating it if needed.
-///
-/// # Errors
-/// Any I/O error.
-pub(crate) fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    write_recursively(command, folder)
-}
-
-fn write_recursively(command: &Command, folder: &Path) -> io::Result<()> {
-    let (name, text) = page(command);
-    fs::write(folder.join(name), text)?;
-    let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
-    commands.into_iter().try_for_each(|command| write_recursively(command, folder))
 }
 
 /// Returns the file name and the contents of a command's manual page.

@@ -22,7 +22,9 @@ use self::hint::with_hint;
 pub use self::sealing::{OpenedKeys, SealError, SealingKey, seal_keys};
 pub use self::server::BusServer;
 use self::url::ParsedUrl;
-pub use self::url::{BusUrl, BusUrlError, without_credentials};
+pub use self::url::{
+    BusUrl, BusUrlError, is_open_to_local_users, relocate_files, without_credentials,
+};
 
 /// Connects to NATS. `url` has the syntax of [`BusUrl`], and `name` is the client name that the
 /// server's operator sees.

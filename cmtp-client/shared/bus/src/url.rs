@@ -64,34 +64,32 @@ impl BusUrl {
     pub fn reveal(&self) -> &str {
         &self.0
     }
+}
 
-    /// Replaces the path of each file for which `find` returns another.
-    #[doc(hidden)]
-    pub fn relocate_files(&mut self, find: impl Fn(&Path) -> Option<PathBuf>) {
-        let (servers, options) = split_options(&self.0);
-        if options.is_empty() {
-            return;
-        }
-        let relocated = |option: &str| {
-            let (name, value) = option.split_once('=').filter(|(name, _)| FILES.contains(name))?;
-            let path = find(Path::new(&decoded(value)))?;
-            Some(format!("{name}={}", utf8_percent_encode(path.to_str()?, NON_ALPHANUMERIC)))
-        };
-        let options = options.split('&').map(|it| relocated(it).unwrap_or_else(|| it.to_owned()));
-        self.0 = format!("{servers}?{}", Vec::from_iter(options).join("&"));
+/// Replaces the path of each file in `url` for which `find` returns another.
+pub fn relocate_files(url: &mut BusUrl, find: impl Fn(&Path) -> Option<PathBuf>) {
+    let (servers, options) = split_options(&url.0);
+    if options.is_empty() {
+        return;
     }
+    let relocated = |option: &str| {
+        let (name, value) = option.split_once('=').filter(|(name, _)| FILES.contains(name))?;
+        let path = find(Path::new(&decoded(value)))?;
+        Some(format!("{name}={}", utf8_percent_encode(path.to_str()?, NON_ALPHANUMERIC)))
+    };
+    let options = options.split('&').map(|it| relocated(it).unwrap_or_else(|| it.to_owned()));
+    url.0 = format!("{servers}?{}", Vec::from_iter(options).join("&"));
+}
 
-    /// Returns whether all servers are on this machine, and the URL has no credentials.
-    #[doc(hidden)]
-    pub fn is_open_to_local_users(&self) -> bool {
-        ParsedUrl::parse(&self.0).is_ok_and(|url| {
-            url.servers.iter().all(|server| cmtp_codec::http::is_loopback_host(server.host()))
-                && url.login == Login::None
-                && url.creds.is_none()
-                && url.nkey.is_none()
-                && url.certificate.is_none()
-        })
-    }
+/// Returns whether all servers are on this machine, and the URL has no credentials.
+pub fn is_open_to_local_users(url: &BusUrl) -> bool {
+    ParsedUrl::parse(&url.0).is_ok_and(|url| {
+        url.servers.iter().all(|server| cmtp_codec::http::is_loopback_host(server.host()))
+            && url.login == Login::None
+            && url.creds.is_none()
+            && url.nkey.is_none()
+            && url.certificate.is_none()
+    })
 }
 
 impl ParsedUrl {

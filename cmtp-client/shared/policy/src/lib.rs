@@ -15,7 +15,6 @@ mod cedar;
 #[path = "cedar_disabled.rs"]
 mod cedar;
 mod decider;
-#[doc(hidden)]
 pub mod derived;
 mod directory;
 mod door;

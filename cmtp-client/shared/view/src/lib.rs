@@ -40,20 +40,16 @@ pub use cmtp_codec::field_text;
 pub use cmtp_pki::{PkiError, Roots};
 
 pub use crate::attestation::{Attestation, PeerEvidence};
-#[doc(hidden)]
-pub use crate::body_text::BodyPart;
-pub use crate::body_text::{BodyFormat, BodyText, JoinedEvents, JoinedText, TextGap};
+pub use crate::body_text::{BodyFormat, BodyPart, BodyText, JoinedEvents, JoinedText, TextGap};
 pub use crate::call::{BodyRun, Call, CallBody, CallHeader};
 pub use crate::claim::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
 };
 pub use crate::conversation::{
-    Conversation, DuplexMessage, Extent, MessageKind, SearchGap, Side, TextSearch,
+    Conversation, DuplexMessage, Extent, MessageKind, SearchBudget, SearchGap, Side, Terms,
+    TextSearch,
 };
-#[doc(hidden)]
-pub use crate::conversation::{SearchBudget, Terms};
 #[cfg(not(target_arch = "wasm32"))]
-#[doc(hidden)]
 pub use crate::credential_text::{basic_credentials, credential_texts};
 pub use crate::cut::Cut;
 pub use crate::expected::{
@@ -65,13 +61,11 @@ pub use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 pub use crate::input::Input;
 pub use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
 #[cfg(not(target_arch = "wasm32"))]
-#[doc(hidden)]
 pub use crate::masking::{MaskDepth, Masker, has_secret, mask_secrets};
 pub use crate::page::{
-    ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
+    ARTICLE_STYLE, SavedFile, Summary, article, body_html, matches_html, page, page_with_download,
+    target_text, unverified_article,
 };
-#[doc(hidden)]
-pub use crate::page::{matches_html, unverified_article};
 pub use crate::postdated::Postdated;
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,

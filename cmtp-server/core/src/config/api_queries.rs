@@ -65,7 +65,7 @@ impl Config {
         let is_local = self.listen.ip().to_canonical().is_loopback() && self.https.is_none();
         let is_reachable = |route: &&RouteConfig| match route.service() {
             Destination::Http(http) => http.servers().all(is_open),
-            _ => matches!(&self.bus, Bus::Nats(url) if url.is_open_to_local_users()),
+            _ => matches!(&self.bus, Bus::Nats(url) if cmtp_bus::is_open_to_local_users(url)),
         };
         let apis = self.routes.iter().filter(is_reachable).filter_map(api_of);
         apis.filter(|api| is_local && api.is_added).map(|api| api.name.clone()).collect()

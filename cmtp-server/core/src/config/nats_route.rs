@@ -142,7 +142,7 @@ pub fn misspelled_resource<'a>(
 
 /// Returns whether permitting every local user the APIs in `permitted` would give them new access to NATS.
 pub fn would_expose_bus(config: &Config, permitted: &[ApiName]) -> bool {
-    matches!(&config.bus, Bus::Nats(url) if !url.is_open_to_local_users())
+    matches!(&config.bus, Bus::Nats(url) if !cmtp_bus::is_open_to_local_users(url))
         && config.nats_apis().any(|api| permitted.contains(api))
 }
 

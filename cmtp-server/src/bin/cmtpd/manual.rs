@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
+use cmtp_base::man_command;
 use cmtp_client::manual::{self, Shell};
 
 use crate::terminal::write_out;
@@ -40,7 +41,7 @@ pub(crate) struct Completions {
 
 impl Manual {
     pub(crate) fn run(self, command: Command) -> anyhow::Result<()> {
-        write_out(&manual::man(command, self.directory)?)
+        write_out(&man_command::run(command, self.directory)?)
     }
 }
 

@@ -78,7 +78,6 @@ impl TextSearch {
 
     /// Finds nothing, but adds to `terms` those of each text that a search for ASCII text would find, in any case.
     /// It has the gaps of such a search.
-    #[doc(hidden)]
     pub fn collecting(terms: Terms) -> Self {
         let mut search = Self::any_of([b""; 0]).ignore_case();
         search.pattern.terms = Some(terms);
@@ -100,7 +99,6 @@ impl TextSearch {
     }
 
     /// Stops decoding once `budget` is spent, which is a gap.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(mut self, budget: SearchBudget) -> Self {
         self.pattern.budget = Some(budget);
@@ -108,7 +106,6 @@ impl TextSearch {
     }
 
     /// Returns whether the text is the whole name of one of the call's headers in the layer.
-    #[doc(hidden)]
     pub fn is_header_name(&self, link: &Link) -> bool {
         let Some(layer) = link.layer() else { return false };
         layer.fields().any(|field| {

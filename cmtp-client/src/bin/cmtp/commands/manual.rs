@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
+use cmtp_base::man_command;
 use cmtp_client::manual::{self, Shell};
 
 use crate::exit::{Exit, Outcome};
@@ -41,7 +42,9 @@ pub(crate) struct Completions {
 
 impl Manual {
     pub(crate) fn run(self, command: Command) -> Outcome {
-        terminal::write_out(&manual::man(command, self.directory).map_err(anyhow::Error::from)?)?;
+        terminal::write_out(
+            &man_command::run(command, self.directory).map_err(anyhow::Error::from)?,
+        )?;
         Ok(Exit::Success)
     }
 }
