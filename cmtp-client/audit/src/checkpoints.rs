@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_client_core::trust::known_logs::set_aside;
+use cmtp_client_core::trust::known_logs::{all_in_home, set_aside};
 use cmtp_client_core::trust::known_rosters::{self, ARCHIVES, roster_file};
-use cmtp_client_core::{Home, KnownLogs};
+use cmtp_client_core::{Home, KnownLogs, create_in_home};
 use cmtp_codec::audit::TreeHead;
 use cmtp_codec::fleet::Roster;
 use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
@@ -29,7 +29,7 @@ pub(super) struct Seen {
 /// Loads the stored checkpoints of a node's log, from earlier audits and from each persona's last
 /// call.
 pub(super) fn load(home: &Home, node: &PublicKey) -> Result<Vec<Seen>, AuditError> {
-    let mut stored = KnownLogs::all_in_home(home, node).map_err(AuditError::Known)?;
+    let mut stored = all_in_home(home, node).map_err(AuditError::Known)?;
     for path in files(home, node)? {
         stored.extend(read(&path)?.map(|note| (path, note)));
     }
@@ -97,8 +97,7 @@ pub fn keep(
         _ => (None, Some(checkpoint)),
     };
     let write = |path: &Path, checkpoint: &SignedCheckpoint| {
-        home.create()
-            .and_then(|()| fs::create_dir_all(home.file(DIRECTORY)))
+        create_in_home(home, DIRECTORY)
             .and_then(|()| write_whole(path, checkpoint.note().as_bytes(), Existing::Replace))
             .map_err(|source| AuditError::Io { path: path.to_owned(), source })
     };
@@ -154,8 +153,7 @@ pub fn keep_loss(
     checkpoint: &SignedCheckpoint,
 ) -> Result<(), AuditError> {
     let path = restores_file(home, node, REPORTED);
-    home.create()
-        .and_then(|()| fs::create_dir_all(home.file(RESTORES)))
+    create_in_home(home, RESTORES)
         .and_then(|()| write_whole(&path, checkpoint.note().as_bytes(), Existing::Replace))
         .map_err(|source| AuditError::Io { path, source })
 }
@@ -203,8 +201,7 @@ pub fn keep_roster(home: &Home, fleet: &PublicKey, text: &[u8]) -> Result<(), Au
 }
 
 fn write_archived(home: &Home, path: &Path, bytes: &[u8]) -> Result<(), AuditError> {
-    home.create()
-        .and_then(|()| fs::create_dir_all(home.file(ARCHIVES)))
+    create_in_home(home, ARCHIVES)
         .and_then(|()| write_whole(path, bytes, Existing::Replace))
         .map_err(|source| AuditError::Io { path: path.to_owned(), source })
 }

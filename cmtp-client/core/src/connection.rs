@@ -1,6 +1,6 @@
 //! A connection to one node. See `cmtp-spec/spec/09-quic.md`.
 
-pub(crate) mod channel;
+pub mod channel;
 pub(crate) mod client;
 pub(crate) mod dial;
 pub(crate) mod failover;

@@ -10,7 +10,7 @@ mod export;
 mod request;
 mod signed;
 mod sigstore;
-mod source;
+pub(crate) mod source;
 mod statement;
 mod tsa;
 

@@ -87,18 +87,24 @@ impl Home {
         }
         Ok(())
     }
-}
 
-#[doc(hidden)]
-impl Home {
     /// Creates the directory if it is missing, accessible only to its owner.
-    pub fn create(&self) -> io::Result<()> {
+    pub(crate) fn create(&self) -> io::Result<()> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true);
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
         builder.create(&self.0)
     }
+}
+
+/// Creates the subdirectory `name` of `home`, and `home` itself if it is missing.
+///
+/// # Errors
+/// Any I/O error.
+pub fn create_in_home(home: &Home, name: &str) -> io::Result<()> {
+    home.create()?;
+    fs::create_dir_all(home.file(name))
 }
 
 impl Drop for HomeLock {

@@ -16,6 +16,6 @@ pub use reqwest::{Method, StatusCode};
 pub use self::call::rename_header;
 pub use self::call::{HttpsRequest, HttpsResponse, UnprovedResponse};
 pub use self::error::HttpsError;
-pub use self::node::{HttpsNode, HttpsOptions};
+pub use self::node::{HttpsNode, HttpsOptions, known_mcp};
 pub use self::response::{ProvedPart, ProvedResponse};
 pub use self::url::{HttpsUrl, HttpsUrlError};

@@ -152,13 +152,15 @@ impl Identity {
     pub fn committed(self, recovery: RecoveryCommitment) -> Self {
         Self { recovery: Some(recovery), ..self }
     }
-}
 
-#[doc(hidden)]
-impl Identity {
-    pub const fn key(&self) -> &SigningKey {
+    pub(crate) const fn key(&self) -> &SigningKey {
         &self.key
     }
+}
+
+/// Returns the private key of `identity`, with which a door signs the input of a duplex call.
+pub const fn signing_key(identity: &Identity) -> &SigningKey {
+    identity.key()
 }
 
 impl fmt::Debug for Identity {

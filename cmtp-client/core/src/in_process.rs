@@ -13,4 +13,5 @@ pub use self::error_word::ErrorWord;
 pub use self::request::{CutCause, LocalHead, LocalRequest, Sender, SentId, UncheckedCaller};
 pub use self::response::{JournalIndex, SealedPart};
 pub use crate::message::input::{InputReceiver, InputSender, input_channel};
+pub use crate::message::request::{attach_input, has_started_input};
 pub use crate::message::trace_parent::TraceParent;

@@ -45,7 +45,9 @@ pub use crate::connection::client::{Client, ClientConfig};
 pub use crate::connection::lines::Lines;
 pub use crate::connection::link::{LinkConfig, LinkError, LinkResponse, PeerLink};
 pub use crate::connection::streaming::Streaming;
-pub use crate::home::{Home, HomeError};
+#[cfg(feature = "evidence")]
+pub use crate::evidence::source::may_have_signed;
+pub use crate::home::{Home, HomeError, create_in_home};
 #[cfg(feature = "keyring")]
 pub use crate::identity::keyring::sealed;
 #[cfg(feature = "keyring")]
@@ -53,7 +55,7 @@ pub use crate::identity::keyring::{
     Keyring, KeyringError, Passphrase, Persona, PersonaKeys, PersonaName, PersonaNameError,
 };
 pub use crate::identity::token::{Token, TokenError};
-pub use crate::identity::{Identity, IdentityError};
+pub use crate::identity::{Identity, IdentityError, signing_key};
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
 #[cfg(feature = "view")]

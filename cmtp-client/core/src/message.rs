@@ -1,7 +1,7 @@
 //! Requests, responses and their verification, without network I/O.
 
 pub(crate) mod attempts;
-pub(crate) mod ending;
+pub mod ending;
 pub(crate) mod error;
 pub(crate) mod input;
 #[cfg(feature = "view")]

@@ -20,6 +20,7 @@ use crate::connection::dial::{Address, Dialed, Dialer};
 use crate::connection::failover::Failover;
 use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
+use crate::identity::Identity;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::response::Answer;
@@ -384,34 +385,28 @@ impl Channel {
     }
 }
 
-#[doc(hidden)]
-impl Channel {
-    /// Returns the identity that signs requests.
-    pub fn identity(&self) -> Arc<crate::identity::Identity> {
-        self.inner.client.shared_identity()
-    }
+/// Returns the identity that signs the requests on `channel`.
+pub fn signer_of(channel: &Channel) -> Arc<Identity> {
+    channel.inner.client.shared_identity()
+}
 
-    /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
-    ///
-    /// The first response is returned whatever its status. This suits a proxy, whose own client
-    /// decides whether to retry.
-    ///
-    /// # Errors
-    /// As [`Channel::send`].
-    pub async fn send_until_answered(
-        &self,
-        request: &PreparedRequest,
-        timeout: Duration,
-    ) -> Result<Answer, ChannelError> {
-        let until =
-            clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
-        let sent = self.send_with_retries(request, until, |_, _| None);
-        let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
-        // An attempt before the timeout may have taken effect.
-        sent.unwrap_or_else(|_elapsed| {
-            Err(ChannelError::from(CallError::TimedOut).of(request, false))
-        })
-    }
+/// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
+///
+/// The first response is returned whatever its status. This suits a proxy, whose own client
+/// decides whether to retry.
+///
+/// # Errors
+/// As [`Channel::send`].
+pub async fn send_until_answered(
+    channel: &Channel,
+    request: &PreparedRequest,
+    timeout: Duration,
+) -> Result<Answer, ChannelError> {
+    let until = clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
+    let sent = channel.send_with_retries(request, until, |_, _| None);
+    let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
+    // An attempt before the timeout may have taken effect.
+    sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut).of(request, false)))
 }
 
 impl ChannelInner {
@@ -530,10 +525,10 @@ impl ChannelError {
         }
     }
 
-    /// Like [`ChannelError::after`], but leaves the outcome of a read known.
+    /// Like [`after_attempt`], but leaves the outcome of a read known.
     fn of(self, request: &PreparedRequest, unknown: bool) -> Self {
         match self {
-            error if request.is_write() => error.after(unknown),
+            error if request.is_write() => after_attempt(error, unknown),
             Self::Prepare(error) => Self::Prepare(error),
             Self::Connect { source, .. } => Self::Connect { source, outcome_unknown: false },
             Self::Call { source, .. } => Self::Call { source, outcome_unknown: false },
@@ -541,18 +536,16 @@ impl ChannelError {
     }
 }
 
-#[doc(hidden)]
-impl ChannelError {
-    /// Records whether an earlier attempt has an unknown outcome.
-    pub fn after(mut self, unknown: bool) -> Self {
-        match &mut self {
-            Self::Prepare(_) => {}
-            Self::Connect { outcome_unknown, .. } | Self::Call { outcome_unknown, .. } => {
-                *outcome_unknown |= unknown;
-            }
+/// Records in `error` whether an earlier attempt has an unknown outcome.
+pub fn after_attempt(mut error: ChannelError, unknown: bool) -> ChannelError {
+    match &mut error {
+        ChannelError::Prepare(_) => {}
+        ChannelError::Connect { outcome_unknown, .. }
+        | ChannelError::Call { outcome_unknown, .. } => {
+            *outcome_unknown |= unknown;
         }
-        self
     }
+    error
 }
 
 /// Transparent: the message and the source are those of the inner error.

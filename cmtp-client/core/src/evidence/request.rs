@@ -10,7 +10,7 @@ use cmtp_spec::{Status, binding};
 use cmtp_view::printable;
 use serde_json::{Value, json};
 
-use crate::connection::channel::{Channel, ChannelError};
+use crate::connection::channel::{Channel, ChannelError, send_until_answered};
 use crate::evidence::export::ExportFormat;
 use crate::https::{HttpsError, HttpsNode};
 use crate::message::request::Request;
@@ -126,7 +126,7 @@ impl ProofRequest {
             // A signer that has failed needs its operator, so a retry would only delay the error.
             Some(message) => {
                 let request = channel.prepare(Request::new(target).body(message)).await?;
-                channel.send_until_answered(&request, EXPORT_TIMEOUT).await?
+                send_until_answered(channel, &request, EXPORT_TIMEOUT).await?
             }
             None => channel.call(Request::new(target)).await?,
         };

@@ -79,16 +79,13 @@ impl EvidenceSource {
     }
 }
 
-#[doc(hidden)]
-impl EvidenceSource {
-    /// Returns whether it may have made `seal`.
-    pub async fn may_have_signed(&self, seal: &Seal) -> bool {
-        match self {
-            Self::Quic(channel) => {
-                channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())
-            }
-            Self::Https(node) => seal.keys.as_ref().is_some_and(|it| node.is_signer(it)),
+/// Returns whether `source` may have made `seal`.
+pub async fn may_have_signed(source: &EvidenceSource, seal: &Seal) -> bool {
+    match source {
+        EvidenceSource::Quic(channel) => {
+            channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())
         }
+        EvidenceSource::Https(node) => seal.keys.as_ref().is_some_and(|it| node.is_signer(it)),
     }
 }
 

@@ -169,9 +169,9 @@ impl HttpsNode {
         self.0.body_max
     }
 
-    /// [MCP-10] Like [`Self::mcp`], but fetches the document again if it has named no endpoint so far.
+    /// [MCP-10] Like [`known_mcp`], but fetches the document again if it has named no endpoint so far.
     pub(super) async fn current_mcp(&self) -> Option<&McpEndpoint> {
-        if let Some(endpoint) = self.mcp() {
+        if let Some(endpoint) = known_mcp(self) {
             return Some(endpoint);
         }
         let endpoint = document::mcp_in(&self.0.fetch_document().await?)?;
@@ -257,12 +257,9 @@ impl HttpsNode {
     }
 }
 
-#[doc(hidden)]
-impl HttpsNode {
-    /// Returns the API's endpoint, if it is known to be an MCP route.
-    pub fn mcp(&self) -> Option<&McpEndpoint> {
-        self.0.mcp.get()
-    }
+/// Returns the endpoint of the node's API, if it is known to be an MCP route.
+pub fn known_mcp(node: &HttpsNode) -> Option<&McpEndpoint> {
+    node.0.mcp.get()
 }
 
 impl Listener {

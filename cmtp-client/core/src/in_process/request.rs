@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::in_process::response::SealedPart;
 use crate::message::input::InputReceiver;
+use crate::message::request::PreparedRequest;
 use crate::message::trace_parent::TraceParent;
 
 /// A request whose body has not been read.
@@ -45,6 +46,28 @@ pub struct LocalRequest {
     pub stop: CancellationToken,
     /// The reason for `stop`, or for closing `parts`.
     pub cut_cause: CutCause,
+}
+
+impl LocalRequest {
+    /// Creates a request that shares its origin, secrets and input with `prepared`.
+    pub fn new(
+        prepared: &PreparedRequest,
+        sender: Sender,
+        parts: mpsc::Sender<SealedPart>,
+        stop: CancellationToken,
+        cut_cause: CutCause,
+    ) -> Self {
+        Self {
+            origin: Arc::clone(&prepared.origin),
+            chain: prepared.chain,
+            secrets: prepared.secrets.clone(),
+            input: prepared.input.clone(),
+            sender,
+            parts,
+            stop,
+            cut_cause,
+        }
+    }
 }
 
 /// The user of a request, and their address.

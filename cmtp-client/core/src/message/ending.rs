@@ -66,7 +66,7 @@ impl Ending {
 
     /// Returns the human-readable reason that the stream was cut, if it was and the node gave one.
     pub fn cut_because(&self) -> Option<&str> {
-        if self.is_cut { self.last_segment()?.text(FieldIndex::DETAIL) } else { None }
+        if self.is_cut { self.last_segment.as_ref()?.text(FieldIndex::DETAIL) } else { None }
     }
 
     /// Returns the step that rejected the request, or `None` on success. See
@@ -161,24 +161,21 @@ impl Ending {
     }
 }
 
-#[doc(hidden)]
-impl Ending {
-    /// Returns the last segment of a stream, which has the trailers of a gRPC response.
-    pub const fn last_segment(&self) -> Option<&Layer> {
-        self.last_segment.as_ref()
-    }
+/// Returns the last segment of a stream, which has the trailers of a gRPC response.
+pub const fn last_segment(ending: &Ending) -> Option<&Layer> {
+    ending.last_segment.as_ref()
+}
 
-    /// Returns the message without the layers between `origin` and the one with the status, and the
-    /// response's secret headers. Returns `None` for a stream.
-    pub fn into_outline(self, origin: Layer) -> Option<(Message, Secrets)> {
-        if self.last_segment.is_some() {
-            return None;
-        }
-        let layers = [origin, self.deciding?];
-        let links = layers.map(Link::Layer).into();
-        Some((
-            Message { links, interims: Vec::new(), seal: self.judgement.seal.clone() },
-            self.secrets,
-        ))
+/// Returns the message without the layers between `origin` and the one with the status, and the
+/// response's secret headers. Returns `None` for a stream.
+pub fn into_outline(ending: Ending, origin: Layer) -> Option<(Message, Secrets)> {
+    if ending.last_segment.is_some() {
+        return None;
     }
+    let layers = [origin, ending.deciding?];
+    let links = layers.map(Link::Layer).into();
+    Some((
+        Message { links, interims: Vec::new(), seal: ending.judgement.seal.clone() },
+        ending.secrets,
+    ))
 }

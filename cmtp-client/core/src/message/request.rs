@@ -14,7 +14,7 @@ use uuid::{Builder, Uuid};
 
 use crate::identity::{Identity, REPEATED};
 use crate::message::attempts::Attempts;
-use crate::message::input::InputReceiver;
+use crate::message::input::{InputReceiver, InputSender, input_channel};
 
 /// A builder for a request to a node.
 ///
@@ -283,15 +283,12 @@ impl Request {
 /// is not executed twice.
 #[derive(Clone, Debug)]
 pub struct PreparedRequest {
-    #[doc(hidden)]
-    pub origin: Arc<Layer>,
-    #[doc(hidden)]
-    pub secrets: Option<Arc<Secrets>>,
+    pub(crate) origin: Arc<Layer>,
+    pub(crate) secrets: Option<Arc<Secrets>>,
     /// A keyed hash of the secret headers, whose values the origin does not cover.
     pub(crate) secrets_tag: Option<[u8; 16]>,
     /// The hash chain over the origin only.
-    #[doc(hidden)]
-    pub chain: Chain,
+    pub(crate) chain: Chain,
     pub(crate) message_id: [u8; 16],
     pub(crate) not_after: u64,
     pub(crate) audience: PublicKey,
@@ -300,8 +297,7 @@ pub struct PreparedRequest {
     /// Whether it refers to events by their numbers, which an older node reuses after a restore.
     pub(crate) names_events: bool,
     /// Set for a duplex call.
-    #[doc(hidden)]
-    pub input: Option<Arc<InputReceiver>>,
+    pub(crate) input: Option<Arc<InputReceiver>>,
 }
 
 impl PreparedRequest {
@@ -363,6 +359,18 @@ impl PreparedRequest {
     pub const fn may_have_been_sent(&self) -> bool {
         self.sent_before
     }
+}
+
+/// Makes `request` a duplex call, and returns the sender of its input.
+pub fn attach_input(request: &mut PreparedRequest) -> InputSender {
+    let (sender, receiver) = input_channel();
+    request.input = Some(receiver);
+    sender
+}
+
+/// Returns whether `request` is a duplex call for whose input the node has granted a credit.
+pub fn has_started_input(request: &PreparedRequest) -> bool {
+    request.input.as_ref().is_some_and(|input| input.has_started())
 }
 
 /// An error from preparing a [`Request`].

@@ -173,7 +173,7 @@ impl KnownLogs {
         let lock = home.file("lock");
         let _lock = home.lock().map_err(failed(&lock))?;
         let mut accepted = Vec::new();
-        for (path, note) in files_of(home, node)? {
+        for (path, note) in all_in_home(home, node)? {
             let known = note.untrusted().clone();
             accepted.push((known, set_aside(home, node, &path, &note)?));
         }
@@ -305,34 +305,23 @@ impl KnownLogs {
     }
 }
 
-#[doc(hidden)]
-impl KnownLogs {
-    /// Returns every persona's last checkpoint of each log of `node`, with its file. Use them only for checks that
-    /// send nothing to the node.
-    ///
-    /// # Errors
-    /// As [`KnownLogs::last`].
-    pub fn all_in_home(
-        home: &Home,
-        node: &PublicKey,
-    ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
-        files_of(home, node)
+/// Stores a checkpoint that another machine of the same party has verified, if it is later than the known one.
+///
+/// # Errors
+/// As [`KnownLogs::last`].
+pub fn adopt_checkpoint(
+    logs: &KnownLogs,
+    node: &PublicKey,
+    note: &SignedCheckpoint,
+) -> Result<(), KnownLogsError> {
+    let order = |it: &SignedCheckpoint| {
+        let Checkpoint { origin, size, .. } = it.untrusted();
+        (parse_log_origin(origin).map(|(_, number)| number), *size)
+    };
+    if logs.last(node)?.is_none_or(|last| order(&last) < order(note)) {
+        let _or_stored_meanwhile = logs.store(node, note)?;
     }
-
-    /// Stores a checkpoint that another machine of the same party has verified, if it is later than the known one.
-    ///
-    /// # Errors
-    /// As [`KnownLogs::last`].
-    pub fn adopt(&self, node: &PublicKey, note: &SignedCheckpoint) -> Result<(), KnownLogsError> {
-        let order = |it: &SignedCheckpoint| {
-            let Checkpoint { origin, size, .. } = it.untrusted();
-            (parse_log_origin(origin).map(|(_, number)| number), *size)
-        };
-        if self.last(node)?.is_none_or(|last| order(&last) < order(note)) {
-            let _or_stored_meanwhile = self.store(node, note)?;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Returns whether a verified checkpoint should replace the `last` one.
@@ -384,8 +373,12 @@ fn save_evidence(
     Ok(path)
 }
 
-/// Returns every persona's checkpoint file for `node`.
-fn files_of(
+/// Returns every persona's last checkpoint of each log of `node`, with its file. Use them only for checks that
+/// send nothing to the node.
+///
+/// # Errors
+/// As [`KnownLogs::last`].
+pub fn all_in_home(
     home: &Home,
     node: &PublicKey,
 ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {

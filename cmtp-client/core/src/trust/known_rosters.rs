@@ -7,7 +7,7 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::fleet::Roster;
 use cmtp_codec::{PublicKey, Verified};
 
-use crate::home::Home;
+use crate::home::{Home, create_in_home};
 
 /// Returns the path of a fleet's stored roster.
 pub fn roster_file(home: &Home, fleet: &PublicKey) -> PathBuf {
@@ -27,8 +27,7 @@ pub(crate) fn advance(home: &Home, roster: &Verified<Roster>, text: &[u8]) -> io
     if read(home, &roster.fleet)?.is_some_and(|kept| roster.check_follows(&kept).is_err()) {
         return Ok(());
     }
-    home.create()?;
-    fs::create_dir_all(home.file(ARCHIVES))?;
+    create_in_home(home, ARCHIVES)?;
     write_whole(&roster_file(home, &roster.fleet), text, Existing::Replace)
 }
 

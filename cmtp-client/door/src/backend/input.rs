@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
-use cmtp_client_core::in_process::{InputSender, input_channel};
-use cmtp_client_core::{Identity, PreparedRequest};
+use cmtp_client_core::in_process::{InputSender, attach_input};
+use cmtp_client_core::{Identity, PreparedRequest, signing_key};
 use cmtp_codec::input::{InputChain, InputLength};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -56,8 +56,7 @@ impl Input {
         stopping: CancellationToken,
         invalidation: impl Future<Output = (&'static str, Problem)> + Send + 'static,
     ) {
-        let (mut sender, receiver) = input_channel();
-        request.input = Some(receiver);
+        let mut sender = attach_input(request);
         let chain = InputChain::new(signer.did(), request.head(), self.length);
         let input = Arc::clone(self);
         tokio::spawn(async move {
@@ -97,7 +96,12 @@ impl Input {
                 () = sender.closed() => break,
             };
             let salt = || entropy::salt().map_err(|error| Problem::unavailable(error.to_string()));
-            sender.send(chain.sign(signer.key(), salt()?, data, is_last.then(salt).transpose()?));
+            sender.send(chain.sign(
+                signing_key(signer),
+                salt()?,
+                data,
+                is_last.then(salt).transpose()?,
+            ));
             if is_last {
                 break;
             }

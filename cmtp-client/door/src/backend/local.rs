@@ -134,28 +134,20 @@ pub(crate) async fn call(
     if stop.is_cancelled() {
         return Err(unsent());
     }
-    let PreparedRequest { origin, chain, secrets, input, .. } = &relay.request;
     let (parts, receiver) = mpsc::channel(1);
     let cut_cause = relay.cut_cause.clone();
-    let frames = sender.wants_frames.then(|| {
+    let request = LocalRequest::new(&relay.request, sender, parts, stop.clone(), cut_cause.clone());
+    let frames = request.sender.wants_frames.then(|| {
         let node = Arc::clone(node);
-        FrameWriter::new(move || node.key_list(), Arc::clone(origin))
+        FrameWriter::new(move || node.key_list(), Arc::clone(&request.origin))
     });
-    let request = LocalRequest {
-        origin: Arc::clone(origin),
-        chain: *chain,
-        secrets: secrets.clone(),
-        input: input.clone(),
-        sender,
-        parts,
-        stop: stop.clone(),
-        cut_cause: cut_cause.clone(),
-    };
+    let chain = request.chain;
+    let signature = request.origin.signature;
     let mut reader = SealedPartReader {
         running: Some(node.execute(request)),
         is_write: relay.is_write,
         parts: receiver,
-        chain: *chain,
+        chain,
         frames,
     };
     let mut head = reader.next().await?;
@@ -172,7 +164,7 @@ pub(crate) async fn call(
     if is_final {
         // The HTTP response needs nothing of the origin but its place.
         if let Some(&core) = chain.core() {
-            links.insert(0, Link::Core(RedactedLayer { core, signature: origin.signature }));
+            links.insert(0, Link::Core(RedactedLayer { core, signature }));
         }
         let message = Message { links, interims: Vec::new(), seal: *seal };
         return Ok(LocalResponse::Complete(

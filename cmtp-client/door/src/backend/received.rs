@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cmtp_client_core::in_process::{CutCause, JournalIndex};
+use cmtp_client_core::message::ending;
 use cmtp_client_core::message::response::ResponseView;
 use cmtp_client_core::{Answer, Streaming};
 use cmtp_codec::http::{Attribution, Secrets};
@@ -187,7 +188,9 @@ impl Chunks {
     /// Returns the end of a stream that has been read.
     pub(crate) async fn finish(self) -> Option<StreamEnd> {
         let last_segment = match self {
-            Self::Remote(streaming) => streaming.finish().await.ok()?.last_segment().cloned(),
+            Self::Remote(streaming) => {
+                ending::last_segment(&streaming.finish().await.ok()?).cloned()
+            }
             Self::Local(stream) => stream.last_segment,
             Self::Https(stream) => stream.last_segment,
         };

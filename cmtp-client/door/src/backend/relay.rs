@@ -7,8 +7,9 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
+use cmtp_client_core::connection::channel::after_attempt;
 use cmtp_client_core::connection::retry::RetryBackoff;
-use cmtp_client_core::in_process::CutCause;
+use cmtp_client_core::in_process::{CutCause, has_started_input};
 use cmtp_client_core::{Answer, CallError, Channel, ChannelError, PreparedRequest, Streaming};
 use cmtp_codec::Link;
 use cmtp_spec::{FieldIndex, limits};
@@ -92,7 +93,7 @@ impl Relay {
         let (mut backoff, mut is_unknown) = (RetryBackoff::default(), false);
         let mut retry_until = None;
         let failed = |error: ChannelError, is_unknown| {
-            Problem::from_error(&error.after(is_unknown), self.is_write)
+            Problem::from_error(&after_attempt(error, is_unknown), self.is_write)
         };
         loop {
             let left = retry_until.map_or(CONNECT_TIMEOUT, |until| until - Instant::now());
@@ -123,7 +124,7 @@ impl Relay {
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
             let may_repeat = self.is_write || !self.is_api_post && !is_unknown;
             // [DUP-13] A client MUST NOT send the origin again once it has received a CREDIT.
-            let has_input = self.request.input.as_ref().is_some_and(|input| input.has_started());
+            let has_input = has_started_input(&self.request);
             let is_safe = (may_repeat || !error.is_outcome_unknown()) && !has_input;
             is_unknown |= error.is_outcome_unknown() || has_input;
             let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);

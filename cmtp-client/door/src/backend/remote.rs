@@ -4,6 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use bytes::Bytes;
+use cmtp_client_core::connection::channel::{after_attempt, signer_of};
+use cmtp_client_core::message::ending::into_outline;
 use cmtp_client_core::{
     CallError, Channel, ChannelError, Identity, KnownPeers, LogBroken, PeerRef, PreparedRequest,
     Request, Streaming,
@@ -163,7 +165,7 @@ impl RemoteNode {
             streaming.limit_recorded_input(room.min(*stored));
         }
         let failed = |error: CallError| {
-            Problem::from_error(&ChannelError::from(error).after(true), relay.is_write)
+            Problem::from_error(&after_attempt(ChannelError::from(error), true), relay.is_write)
         };
         if let Err(error) = record_input(&mut streaming, relay, &mut recording).await {
             recording.append(streaming.take_recorded()).await;
@@ -176,7 +178,7 @@ impl RemoteNode {
         recording.append(streaming.take_recorded()).await;
         let recorded = recording.finish().await;
         let ending = streaming.finish().await.map_err(failed)?;
-        let outline = ending.into_outline(relay.request.origin().clone());
+        let outline = into_outline(ending, relay.request.origin().clone());
         let outline = outline.ok_or_else(|| failed(CallError::Lost))?;
         Ok(Received::Complete(
             Complete::Outline(Box::new(outline), None),
@@ -186,7 +188,7 @@ impl RemoteNode {
 
     /// Returns the identity that signs requests.
     pub(crate) fn signer(&self) -> Arc<Identity> {
-        self.channel.identity()
+        signer_of(&self.channel)
     }
 
     /// Checks that the node is reachable.

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_client_core::connection::channel::send_until_answered;
 use cmtp_client_core::session::targets_request_with;
 use cmtp_client_core::{Channel, ChannelError};
 use cmtp_codec::http::{ApiDescription, ApiName, RouteDescription};
@@ -255,7 +256,7 @@ pub(super) async fn list<T: DeserializeOwned>(
 ) -> Result<T, RoutesError> {
     let call = async {
         let request = channel.prepare(targets_request_with(words)?).await?;
-        channel.send_until_answered(&request, TIMEOUT).await
+        send_until_answered(channel, &request, TIMEOUT).await
     };
     let answer = call.await.map_err(|error: ChannelError| RoutesError::Call(error.into()))?;
     if !answer.is_success() {

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use cmtp_client_core::https::{
     HttpsError, HttpsNode, HttpsRequest, HttpsResponse, HttpsUrl, ProvedResponse, UnprovedResponse,
+    known_mcp,
 };
 use cmtp_client_core::message::response::ResponseView;
 use cmtp_codec::Message;
@@ -76,7 +77,7 @@ impl HttpsProxy {
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, NO_DUPLEX));
         }
         let (mut head, body) = http.into_parts();
-        if let Some(endpoint) = self.node.mcp() {
+        if let Some(endpoint) = known_mcp(&self.node) {
             return Box::pin(self.forward_mcp(context, endpoint, head, body)).await;
         }
         // It would become a slash.

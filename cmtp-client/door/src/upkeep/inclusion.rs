@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use bytes::{Bytes, BytesMut};
 use cmtp_client_core::evidence::{EvidenceSource, ProofRequest, ProofRequestError};
+use cmtp_client_core::may_have_signed;
 use cmtp_codec::log::{LogProof, Policy};
 use cmtp_codec::{Frame, LogInclusion, Part, Seal, Verifier};
 use cmtp_spec::{JournalMode, KeyUse};
@@ -167,7 +168,7 @@ fn proof_text(seal: &Seal) -> &str {
 pub(super) async fn is_in_log_of(source: &EvidenceSource, seal: &Seal) -> bool {
     let statement = seal.receipt.as_ref().map(|it| &it.statement);
     let is_logged = statement.is_some_and(|it| it.mode != JournalMode::NONE && it.merge_delay > 0);
-    is_logged && source.may_have_signed(seal).await
+    is_logged && may_have_signed(source, seal).await
 }
 
 /// Sends a request, with a limit on the wait for the node.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use cmtp_base::files::{Existing, write_whole};
+use cmtp_client_core::trust::known_logs::adopt_checkpoint;
 use cmtp_client_core::{Home, Identity, KnownLogs};
 use cmtp_codec::PublicKey;
 use cmtp_codec::log::SignedCheckpoint;
@@ -77,7 +78,7 @@ impl PeerLogs {
         }
         let Some(note) = &theirs.checkpoint else { return Ok(()) };
         let note = SignedCheckpoint::parse(note).map_err(io::Error::other)?;
-        self.known(peer)?.adopt(peer, &note).map_err(io::Error::other)
+        adopt_checkpoint(&self.known(peer)?, peer, &note).map_err(io::Error::other)
     }
 
     /// Sets the known checkpoint aside, and ends any conflict.
