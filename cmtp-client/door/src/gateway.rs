@@ -26,7 +26,7 @@ use crate::mapping::api::ApiProxy;
 use crate::mapping::grpc;
 use crate::mapping::https::HttpsProxy;
 use crate::mapping::reflection;
-use crate::mapping::responder::Responder;
+use crate::mapping::responder::{Responder, respond};
 use crate::mapping::targets::call_target;
 use crate::memory::Memory;
 use crate::problem::Problem;
@@ -464,6 +464,6 @@ impl AsRef<ErrorLog> for Gateway {
 impl Responder {
     /// Logs an error of the door or the node, and returns the response to send.
     pub fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
-        self.respond(&gateway.context.errors, result)
+        respond(self, &gateway.context.errors, result)
     }
 }

@@ -32,7 +32,7 @@ pub use self::server::connection::{ConnectionEnd, HttpConnection};
 pub use self::server::guard::guard;
 pub use self::upkeep::ProofUpkeep;
 pub use self::user::{ClientAddress, Share, User};
-// Only `cmtpd` needs the rest.
+// Only `cmtpd` and `cmtp` need the rest.
 pub use self::{
     backend::credential_watch::{CredentialWatch, Invalidation},
     backend::link_token::LinkToken,
@@ -41,6 +41,8 @@ pub use self::{
     call::{CallDetails, CallResponse},
     mapping::headers::end_to_end,
     mapping::inline::InlineProof,
+    mapping::responder::respond,
+    recent::load_recent,
     server::hop::check_headers,
     server::origin::is_same_origin,
     server::page_access::PageAccess,

@@ -120,28 +120,29 @@ impl Recent {
     }
 }
 
-#[doc(hidden)]
-impl Recent {
-    /// Adds the latest proofs of `node` in `directory`, as the oldest exchanges. Returns the number of other
-    /// proofs there. Blocks.
-    pub fn load(&self, directory: &Path, node: PublicKey) -> io::Result<usize> {
-        let files = ProofFile::list(directory)?;
-        let mut unlisted = files.len();
-        let mut exchanges = self.exchanges();
-        let mut bytes: usize = exchanges.iter().map(|it| size(it)).sum();
-        let latest = files.iter().rev().take(COUNT_MAX - exchanges.len());
-        for exchange in latest.filter_map(|file| Exchange::read(directory, file, node)) {
-            bytes += size(&exchange);
-            if bytes > BYTES_MAX {
-                break;
-            }
-            exchanges.push_front(Arc::new(exchange));
-            unlisted -= 1;
+/// Adds the latest proofs of `node` in `directory` to `recent`, as the oldest exchanges.
+///
+/// Returns the number of other proofs there. Blocks.
+///
+/// # Errors
+/// The directory can't be read.
+pub fn load_recent(recent: &Recent, directory: &Path, node: PublicKey) -> io::Result<usize> {
+    let files = ProofFile::list(directory)?;
+    let mut unlisted = files.len();
+    let mut exchanges = recent.exchanges();
+    let mut bytes: usize = exchanges.iter().map(|it| size(it)).sum();
+    let latest = files.iter().rev().take(COUNT_MAX - exchanges.len());
+    for exchange in latest.filter_map(|file| Exchange::read(directory, file, node)) {
+        bytes += size(&exchange);
+        if bytes > BYTES_MAX {
+            break;
         }
-        // File times are coarse.
-        exchanges.make_contiguous().sort_by_key(|it| it.time);
-        Ok(unlisted)
+        exchanges.push_front(Arc::new(exchange));
+        unlisted -= 1;
     }
+    // File times are coarse.
+    exchanges.make_contiguous().sort_by_key(|it| it.time);
+    Ok(unlisted)
 }
 
 fn size(exchange: &Exchange) -> usize {

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::call::CallDetails;
 use crate::mapping::api::ApiProxy;
 use crate::mapping::grpc;
-use crate::mapping::responder::Responder;
+use crate::mapping::responder::{Responder, respond};
 use crate::problem::{Problem, grpc_status};
 
 /// One call of the reflection method.
@@ -66,7 +66,7 @@ impl Reflection {
             // Clients open another call when they need it.
             Ok(Ok(None)) | Err(_) => return Err(grpc_status(Code::OK, "")),
         };
-        let (head, body) = self.responder.respond(&self.api.context.errors, result).into_parts();
+        let (head, body) = respond(&self.responder, &self.api.context.errors, result).into_parts();
         let body = Limited::new(body, limits::BODY_MAX as usize).collect().await;
         let body = body.map_err(|error| grpc::cut(&error.to_string(), false))?;
         let last = body.trailers().unwrap_or(&head.headers);

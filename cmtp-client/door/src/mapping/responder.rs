@@ -43,23 +43,24 @@ impl Responder {
     }
 }
 
-#[doc(hidden)]
-impl Responder {
-    /// Logs an error of the door or the node, and returns the response to send.
-    pub fn respond(&self, errors: &ErrorLog, result: Result<Response, Problem>) -> Response {
-        let response = result.unwrap_or_else(|problem| {
-            let mut response = problem.into_response();
-            if self.has_http1_body {
-                let close = HeaderValue::from_static("close");
-                response.headers_mut().insert(header::CONNECTION, close);
-            }
-            response
-        });
-        log_response(errors, &self.method, self.uri.path(), &response);
-        if self.is_grpc {
-            grpc::convert_error(response)
-        } else {
-            Framed::finish(mcp::finish(response))
+/// Logs an error of the door or the node, and returns the response to send.
+pub fn respond(
+    responder: &Responder,
+    errors: &ErrorLog,
+    result: Result<Response, Problem>,
+) -> Response {
+    let response = result.unwrap_or_else(|problem| {
+        let mut response = problem.into_response();
+        if responder.has_http1_body {
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(header::CONNECTION, close);
         }
+        response
+    });
+    log_response(errors, &responder.method, responder.uri.path(), &response);
+    if responder.is_grpc {
+        grpc::convert_error(response)
+    } else {
+        Framed::finish(mcp::finish(response))
     }
 }

@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_client_core::in_process::ErrorLog;
-use cmtp_client_door::{Problem, Responder};
+use cmtp_client_door::{Problem, Responder, respond};
 use cmtp_server_store::test_hooks;
 use cmtp_server_store::weak_map::WeakMap;
 use cmtp_spec::binding;
@@ -234,7 +234,7 @@ impl Frontend {
         measured.finish(status);
         access_log::set_result(&mut line, &result);
         let is_rejected = result.is_err();
-        let mut response = responder.respond(&self.errors, result);
+        let mut response = respond(&responder, &self.errors, result);
         if is_rejected && response.status() == StatusCode::UNAUTHORIZED {
             if let Some(realm) = realm {
                 realm.offer(response.headers_mut());

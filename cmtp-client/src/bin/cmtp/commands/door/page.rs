@@ -21,7 +21,7 @@ use axum::routing::{get, post};
 use bytes::Bytes;
 use cmtp_client::door::{Gateway, guard, http_status};
 use cmtp_client::{Answer, Caller, Channel, Request};
-use cmtp_client_door::PageAccess;
+use cmtp_client_door::{PageAccess, load_recent};
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{binding, limits};
@@ -61,7 +61,9 @@ impl Page {
         proofs: Option<&std::path::Path>,
     ) -> anyhow::Result<Launcher> {
         let unlisted = match proofs.zip(channel.node().await) {
-            Some((proofs, node)) => gateway.recent().load(proofs, node).context("--open")?,
+            Some((proofs, node)) => {
+                load_recent(gateway.recent(), proofs, node).context("--open")?
+            }
             None => 0,
         };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("--open")?;
