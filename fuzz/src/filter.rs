@@ -1,7 +1,8 @@
 //! The filters of the console and of `cmtp audit search`.
 
-use cmtp_client::audit::search::{BadQuery, Filter, Parameters, TargetPattern, micros};
+use cmtp_client::audit::search::{Filter, TargetPattern, micros};
 use cmtp_client::text;
+use cmtp_client_audit::parameters::{BadQuery, Parameters};
 use cmtp_client_audit::summary::CallRow;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser, TRUNCATED, link_secrets};
 use cmtp_spec::limits;
@@ -99,7 +100,7 @@ fn check_path(api: &ApiName, typed: &str) {
     let Ok((filter, _)) = read(api, &query) else { return };
     let is_truncated = path.target(api, false).target().ends_with(TRUNCATED);
     assert!(
-        is_truncated || filter.after_row(Some(api), &call_to(api, typed)).is_some(),
+        is_truncated || call_to(api, typed).remaining_filter(&filter, Some(api)).is_some(),
         "{filter:?}"
     );
 }

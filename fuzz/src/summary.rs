@@ -86,9 +86,9 @@ fn check_row(call: &CallRow) {
     let mut filter = Filter::default();
     filter.status = Some((status, status));
     let is_of_api = call.start.as_ref().is_some_and(|start| start.api == api.as_str());
-    assert_eq!(filter.after_row(Some(&api), call).is_some(), is_of_api);
+    assert_eq!(call.remaining_filter(&filter, Some(&api)).is_some(), is_of_api);
     filter.target.push(TargetPattern::parse("shop/v1/**").expect("a valid pattern"));
-    assert!(filter.after_row(Some(&api), call).is_none() || is_of_api);
+    assert!(call.remaining_filter(&filter, Some(&api)).is_none() || is_of_api);
 }
 
 const MAGIC: &[u8] = b"cmtp summary 3\n";

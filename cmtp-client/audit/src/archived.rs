@@ -99,29 +99,27 @@ impl ArchivedCommits {
     }
 }
 
-#[doc(hidden)]
-impl Audit {
-    /// Starts an audit of one node's archive in S3.
+impl NodeArchive {
+    /// Starts an audit of this archive.
     ///
     /// # Errors
     /// [`AuditError`] if the storage fails, or the archive does not belong to the pinned node.
-    pub fn open_archive(archive: &NodeArchive, options: &AuditOptions) -> Result<Self, AuditError> {
-        let node = archive.did;
+    pub fn start_audit(&self, options: &AuditOptions) -> Result<Audit, AuditError> {
+        let node = self.did;
         if let Some(expected) = options.pin.filter(|pin| *pin != node) {
             return Err(AuditError::OtherNode { expected, found: node });
         }
         let mut auditor = Auditor::new(node);
         // A running node is ahead of its archive.
-        let state = archive.listed.as_ref().map(|it| it.state);
+        let state = self.listed.as_ref().map(|it| it.state);
         if !matches!(state, Some(NodeState::Retired | NodeState::Lost)) {
             auditor = auditor.of_copy();
         }
         let due = clock::now().saturating_sub(UPLOAD_TIME);
         auditor.accept_erasures_since(due);
-        auditor.expect_archived_until(archive.revoked().map_or(due, |_| u64::MAX));
-        let checkpoint = checkpoint_to_audit(archive, options, &mut auditor)?;
-        let archive =
-            if options.log_only { archive.clone().without_keys() } else { archive.clone() };
+        auditor.expect_archived_until(self.revoked().map_or(due, |_| u64::MAX));
+        let checkpoint = checkpoint_to_audit(self, options, &mut auditor)?;
+        let archive = if options.log_only { self.clone().without_keys() } else { self.clone() };
         let mut journal = Journal::of_archive(archive.clone(), 0);
         // [PRU-9] An archive with all entries is audited in full, whatever the node has pruned.
         if let Some(base) = archive.base_after_gap()? {
@@ -143,7 +141,7 @@ impl Audit {
             auditor = auditor.without_record_keys();
         }
         let log = LogSource::Checkpoint(checkpoint);
-        let mut audit = Self::start(auditor, node, Some(journal), log, options)?;
+        let mut audit = Audit::start(auditor, node, Some(journal), log, options)?;
         audit.context.state = state;
         Ok(audit)
     }

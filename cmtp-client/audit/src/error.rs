@@ -128,9 +128,8 @@ pub enum AuditError {
     },
 }
 
-#[doc(hidden)]
-impl From<ReadError> for AuditError {
-    fn from(ReadError { path, source }: ReadError) -> Self {
+impl AuditError {
+    pub(crate) fn unreadable(ReadError { path, source }: ReadError) -> Self {
         Self::Io { path, source }
     }
 }

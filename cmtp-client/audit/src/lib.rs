@@ -18,6 +18,7 @@ mod indirect_targets;
 mod journal;
 mod log;
 mod order;
+pub mod parameters;
 mod peer_rights;
 mod policy_sets;
 mod pruned;

@@ -308,42 +308,46 @@ impl Filter {
     }
 }
 
-#[doc(hidden)]
-impl Filter {
-    /// Applies the filters that a summary's row decides, except the period. Returns the filters that need
+impl CallRow {
+    /// Applies the filters that this row decides, except the period. Returns the filters that need
     /// the records of this call, or `None` if it does not match. With `api`, it must be a call to that.
-    pub fn after_row(&self, api: Option<&ApiName>, row: &CallRow) -> Option<Self> {
+    pub fn remaining_filter(&self, filter: &Filter, api: Option<&ApiName>) -> Option<Filter> {
         let start =
-            row.start.as_ref().filter(|start| api.is_none_or(|it| start.api == it.as_str()))?;
-        if !self.matches_row_entry(row) || self.user.as_ref().is_some_and(|it| !row.has_user(it)) {
+            self.start.as_ref().filter(|start| api.is_none_or(|it| start.api == it.as_str()))?;
+        if !self.entry_matches(filter) || filter.user.as_ref().is_some_and(|it| !self.has_user(it))
+        {
             return None;
         }
-        let mut rest = Self {
-            member: self.member.clone(),
-            caller: self.caller.clone(),
-            peer: self.peer.clone(),
-            text: self.text.clone(),
-            ignore_case: self.ignore_case,
-            extent: self.extent,
-            status: self
+        let mut rest = Filter {
+            member: filter.member.clone(),
+            caller: filter.caller.clone(),
+            peer: filter.peer.clone(),
+            text: filter.text.clone(),
+            ignore_case: filter.ignore_case,
+            extent: filter.extent,
+            status: filter
                 .status
-                .filter(|_| !self.has_status(&[row.entry_status(), row.response_status()])),
-            ..Self::default()
+                .filter(|_| !filter.has_status(&[self.entry_status(), self.response_status()])),
+            ..Filter::default()
         };
         let api = api.filter(|_| start.is_plain);
-        match api.and_then(|api| self.matches_plain_access(api, start, row.is_write)) {
+        match api.and_then(|api| filter.matches_plain_access(api, start, self.is_write)) {
             Some(false) => return None,
             Some(true) => {}
-            None => (rest.target, rest.method) = (self.target.clone(), self.method.clone()),
+            None => (rest.target, rest.method) = (filter.target.clone(), filter.method.clone()),
         }
         Some(rest)
     }
 
-    /// Applies the filters that need only the entries of a summary's row, except the period. Only the records show
+    /// Applies the filters that need only the entries of this row, except the period. Only the records show
     /// whether a client got 500 in place of the row's status.
-    pub fn matches_row_entry(&self, row: &CallRow) -> bool {
-        let sent = sent_status(row.response_status(), row.outcome());
-        self.has_entry([row.entry_status(), row.response_status(), sent], row.id, row.is_write)
+    pub fn entry_matches(&self, filter: &Filter) -> bool {
+        let sent = sent_status(self.response_status(), self.outcome());
+        filter.has_entry(
+            [self.entry_status(), self.response_status(), sent],
+            self.id,
+            self.is_write,
+        )
     }
 }
 

@@ -1,7 +1,8 @@
 //! The URL of a request for calls, and the form in which the journal records it.
 
 use axum::http::{StatusCode, Uri};
-use cmtp_client_audit::search::{BadQuery, Filter, Parameters};
+use cmtp_client_audit::parameters::{BadQuery, Parameters};
+use cmtp_client_audit::search::Filter;
 use cmtp_client_door::Problem;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;

@@ -66,7 +66,7 @@ impl<'a> Records<'a> {
 
     /// Searches the content and the names of the headers for `word`, in upper and lower case.
     pub(super) fn find(&mut self, word: &Word) -> Result<Verdict, ReadError> {
-        if let Some(status) = word.status.as_ref().filter(|it| it.matches_row_entry(self.row))
+        if let Some(status) = word.status.as_ref().filter(|it| self.row.entry_matches(it))
             && self.apply(status)? == Verdict::Match
         {
             return Ok(Verdict::Match);

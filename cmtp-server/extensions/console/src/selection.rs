@@ -167,10 +167,12 @@ impl Selection {
         if row.start.is_none() {
             let count =
                 if row.is_damaged { &mut found.skipped.damaged } else { &mut found.skipped.erased };
-            *count += u64::from(self.filter.matches_row_entry(&row));
+            *count += u64::from(row.entry_matches(&self.filter));
             return Ok(false);
         }
-        let Some(rest) = self.filter.after_row(self.tab.api(), &row) else { return Ok(false) };
+        let Some(rest) = row.remaining_filter(&self.filter, self.tab.api()) else {
+            return Ok(false);
+        };
         if let Some(start) = row.start.as_mut().filter(|_| self.tab.api().is_none()) {
             start.path = start.full_path();
             start.target = None;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cmtp_client_audit::AuditOptions;
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive, PartKind};
-use cmtp_client_audit::{Audit, AuditOptions};
 use cmtp_codec::Digest;
 use cmtp_codec::audit::Finding;
 use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
@@ -246,7 +246,7 @@ fn audit(archive: &NodeArchive) -> Result<Audited, FleetError> {
     }
     let mut options = AuditOptions::default();
     options.pin = Some(archive.did);
-    let mut audit = Audit::open_archive(archive, &options)?;
+    let mut audit = archive.start_audit(&options)?;
     let first_damage = |findings: Vec<Finding>| findings.into_iter().find(is_archive_damage);
     let mut finding = None;
     while finding.is_none() && audit.step()? {

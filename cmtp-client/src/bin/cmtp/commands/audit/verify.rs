@@ -411,7 +411,7 @@ impl Verify {
 
     fn open(&self, archive: Option<&NodeArchive>, options: &AuditOptions) -> Outcome<Audit> {
         let audit = if let Some(archive) = archive {
-            Audit::open_archive(archive, options)
+            archive.start_audit(options)
         } else if self.is_url() {
             Audit::open_url(&self.source, options)
         } else {

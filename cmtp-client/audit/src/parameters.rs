@@ -8,8 +8,7 @@ use cmtp_codec::http::{ApiName, link_secrets};
 use cmtp_spec::Opcode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use crate::search::filter::{Filter, micros};
-use crate::search::target::TargetPattern;
+use crate::search::{Filter, TargetPattern, micros};
 
 /// The parameters of a URL that have not been read, and those that have. Each method fails with a [`BadQuery`].
 #[derive(Debug)]
