@@ -640,7 +640,6 @@ mod tests {
 
     use super::*;
     use crate::connection::client::ClientConfig;
-    use crate::identity::Identity;
     use crate::quic;
     use crate::testing::{FakeNode, FakeRequest, NODE, Sample, send, settings, signing_key};
 

@@ -78,7 +78,8 @@ impl PeerLogs {
         }
         let Some(note) = &theirs.checkpoint else { return Ok(()) };
         let note = SignedCheckpoint::parse(note).map_err(io::Error::other)?;
-        adopt_checkpoint(&self.known(peer)?, peer, &note).map_err(io::Error::other)
+        let known = self.known(peer)?;
+        adopt_checkpoint(&known, peer, &note).map_err(io::Error::other)
     }
 
     /// Sets the known checkpoint aside, and ends any conflict.
