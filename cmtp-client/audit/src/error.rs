@@ -128,8 +128,7 @@ pub enum AuditError {
     },
 }
 
-impl AuditError {
-    pub(crate) fn unreadable(ReadError { path, source }: ReadError) -> Self {
-        Self::Io { path, source }
-    }
+/// Returns the error for a journal's file that can't be read.
+pub fn unreadable(ReadError { path, source }: ReadError) -> AuditError {
+    AuditError::Io { path, source }
 }

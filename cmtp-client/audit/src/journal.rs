@@ -13,7 +13,7 @@ use cmtp_journal::{Cause, DamagedFile, Item, KeySource, Reader, Step, files};
 
 use crate::archive::NodeArchive;
 use crate::archived::ArchivedCommits;
-use crate::error::AuditError;
+use crate::error::{AuditError, unreadable};
 use crate::log::LogReader;
 
 /// A sequential reader of a journal's files.
@@ -79,7 +79,7 @@ impl Journal {
     /// [`AuditError`] if there is no journal.
     pub fn open(folder: &Path, keys: RecordKeys) -> Result<Self, AuditError> {
         let retention_lock = hold_records(folder).map(Arc::new);
-        let node = files::node_of(folder).map_err(AuditError::unreadable)?;
+        let node = files::node_of(folder).map_err(unreadable)?;
         let node = node.ok_or_else(|| AuditError::NoJournal { folder: folder.to_owned() })?;
         let key_source = match &keys {
             RecordKeys::Beside => KeySource::Segment,
@@ -96,7 +96,7 @@ impl Journal {
             node,
             keys,
             next: 0,
-            base: reader.base().map_err(AuditError::unreadable)?,
+            base: reader.base().map_err(unreadable)?,
             source: Source::Folder(Box::new(reader)),
             damage: Vec::new(),
             retention_lock,
@@ -169,7 +169,7 @@ impl Journal {
             }
         };
         let next = loop {
-            let gap = match reader.read().map_err(AuditError::unreadable)? {
+            let gap = match reader.read().map_err(unreadable)? {
                 Step::Item(Item::Commit(commit)) => break Next::Commit(Box::new(commit)),
                 Step::Item(Item::Gap(gap)) => gap,
                 Step::Entries(entries) => break Next::Entries(entries),
@@ -284,7 +284,7 @@ impl Journal {
     /// Continues in the files that retention has left during [`Self::unlocked`].
     pub fn renew_base(&mut self) -> Result<(), AuditError> {
         if let Source::Folder(reader) = &mut self.source {
-            self.base = reader.renew_base().map_err(AuditError::unreadable)?;
+            self.base = reader.renew_base().map_err(unreadable)?;
         }
         Ok(())
     }
@@ -292,7 +292,7 @@ impl Journal {
     /// Goes back to the start of the file with the next entry, to read what a node has added since.
     pub fn reopen(&mut self) -> Result<(), AuditError> {
         if let Source::Folder(reader) = &mut self.source {
-            reader.seek(self.next).map_err(AuditError::unreadable)?;
+            reader.seek(self.next).map_err(unreadable)?;
             self.next = reader.next_index();
         }
         Ok(())

@@ -53,7 +53,7 @@ pub use crate::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
 pub use crate::decisions::Decisions;
-pub use crate::error::AuditError;
+pub use crate::error::{AuditError, unreadable};
 use crate::executor::Executor;
 pub use crate::executor::single::{ExecuteError, Executed, execute};
 pub use crate::export::{Exported, export};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use cmtp_base::BucketUrl;
 use cmtp_client_audit::archive::{Archive, NodeArchive};
-use cmtp_client_audit::{AuditError, Journal, Next};
+use cmtp_client_audit::{AuditError, Journal, Next, unreadable};
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Base, Commit};
 use cmtp_journal::{Item, KeySource, Reader, files};
@@ -32,7 +32,7 @@ impl JournalCopy {
             return Ok(Self::Archive(Box::new(archive)));
         }
         let dir = source.join(JOURNAL);
-        if files::node_of(&dir).map_err(AuditError::from)? != Some(node) {
+        if files::node_of(&dir).map_err(unreadable)? != Some(node) {
             return Err(no_copy());
         }
         Ok(Self::Directory(Box::new(Reader::new(&dir, node, KeySource::Segment))))
@@ -49,9 +49,9 @@ impl JournalCopy {
         match self {
             Self::Directory(reader) => {
                 let mut reader = Reader::clone(reader);
-                reader.seek(entries.start)?;
+                reader.seek(entries.start).map_err(unreadable)?;
                 while reader.next_index() < entries.end {
-                    match reader.next_item()? {
+                    match reader.next_item().map_err(unreadable)? {
                         Some(Item::Commit(it))
                             if it.first >= entries.start && !base.is_pruned(it.first) =>
                         {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use cmtp_client_audit::archive::{Archive, NodeArchive};
-use cmtp_client_audit::{Audit, AuditError, AuditOptions, Journal, Next};
+use cmtp_client_audit::{Audit, AuditError, AuditOptions, Journal, Next, unreadable};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::{Certificate, NodeState};
 use cmtp_codec::journal::{Commit, Degree, Record};
@@ -201,7 +201,7 @@ fn verify(
     let mut options = AuditOptions::default();
     options.pin = Some(archive.did);
     let mut audit = Audit::open(staging, &options)?;
-    let mut levels = base::read(&staging.join(JOURNAL)).map_err(AuditError::from)?.base.edge;
+    let mut levels = base::read(&staging.join(JOURNAL)).map_err(unreadable)?.base.edge;
     let (mut lists, mut is_continued) = (Vec::new(), false);
     let mut unlogged = BTreeMap::new();
     let mut notes = LastNotes::default();
