@@ -213,8 +213,10 @@ impl<'a> Scan<'a> {
             if record.begin == index && !self.filter.is_in_period(record.entry.time) {
                 results.remove(&index);
             } else if let Some(result) = results.get_mut(&record.begin) {
-                let Searched { is_found, gap } = search.search(index, record, None);
-                *result = Searched { is_found: is_found || result.is_found, gap };
+                let Searched { is_found, is_masked, gap } = search.search(index, record, None);
+                result.is_found |= is_found;
+                result.is_masked |= is_masked;
+                result.gap = gap;
             }
         }
         results

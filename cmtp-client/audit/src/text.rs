@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cmtp_base::text::spellings;
 use cmtp_codec::Link;
-use cmtp_codec::journal::{Record, read_shown};
+use cmtp_codec::journal::{MaskedDigest, Record, read_shown};
 use cmtp_view::{Extent, MaskDepth, Masker, SearchBudget, SearchGap, TextSearch, mask_secrets};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
@@ -42,6 +42,8 @@ struct OpenMessage {
 pub(super) struct Searched {
     /// Whether a match was completed in it.
     pub(super) is_found: bool,
+    /// Whether it shows that its message has a masked part.
+    pub(super) is_masked: bool,
     /// The reason that its message was not fully searched, once that has ended.
     pub(super) gap: Option<SearchGap>,
 }
@@ -127,7 +129,7 @@ impl<'a> RecordSearch<'a> {
     pub(crate) fn unsearched(self) -> usize {
         let mut count = self.unsearched;
         for mut message in self.open.into_values().filter(|it| !it.has_text) {
-            let Searched { is_found, gap } = message.end();
+            let Searched { is_found, gap, .. } = message.end();
             count += usize::from(is_found || gap.is_some());
         }
         count
@@ -160,6 +162,7 @@ impl<'a> RecordSearch<'a> {
             // [WHD-11] A search must not confirm a guess of a secret.
             Some(links) => _ = message.masker.mask(links, MaskDepth::Decoded, &mut message.gap),
         }
+        let is_masked = links.as_deref().is_some_and(MaskedDigest::is_in);
         let mut is_found = false;
         for link in links.iter().flatten() {
             is_found |= (self.is_in_fields)(&message.search, link) | message.search.push(link);
@@ -169,7 +172,7 @@ impl<'a> RecordSearch<'a> {
             let end = message.end();
             is_found |= end.is_found;
             self.unsearched += usize::from(!is_found && !message.has_text && end.gap.is_some());
-            return Searched { is_found, gap: end.gap };
+            return Searched { is_found, is_masked, gap: end.gap };
         }
         if self.buffered + message.buffered() > BUFFERED_MAX {
             message.masker.release();
@@ -178,7 +181,7 @@ impl<'a> RecordSearch<'a> {
         message.has_text |= is_found;
         self.buffered += message.buffered();
         self.open.insert(record.begin, message);
-        Searched { is_found, gap: None }
+        Searched { is_found, is_masked, gap: None }
     }
 
     /// Searches the rest of the open message that starts at `begin`.
@@ -224,7 +227,8 @@ impl OpenMessage {
         if let Some(own) = self.gap.take() {
             own.note(&mut gap);
         }
-        Searched { is_found, gap: self.is_in_user.then_some(SearchGap::InUser).or(gap) }
+        let gap = self.is_in_user.then_some(SearchGap::InUser).or(gap);
+        Searched { is_found, is_masked: false, gap }
     }
 }
 

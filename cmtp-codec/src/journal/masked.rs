@@ -246,6 +246,11 @@ impl MaskedDigest {
         layer.public.iter().find(|it| it.name.as_str() == binding::MASKED_FIELD)
     }
 
+    /// [WHD-9] Returns whether one of `links` names a frame, so that their message has a masked part.
+    pub fn is_in(links: &[Link]) -> bool {
+        links.iter().filter_map(Link::layer).any(|layer| Self::field_in(layer).is_some())
+    }
+
     /// Returns whether the layer `number` after the request may have that field. An input layer has a fixed form,
     /// and a peer's layer names the peer's frames.
     pub fn is_named_in(is_forwarder: bool, number: u32, step: Step) -> bool {

@@ -28,6 +28,17 @@ class Filters(Fleet):
     def finish(self):
         until("the erasure is closed", lambda: self.maintain() and all(it["time"] for it in self.status()["erasures"]))
 
+    def test_a_preview_by_text_counts_the_calls_with_a_mask(self):
+        # [WHD-11]
+        [node] = self.start(1)
+        send(node.port, "/v1/login", self.ada, b"password=zoe@example.com")
+        send(node.port, "/v1/notes", self.ada, b"for zoe@example.com")
+        self.restart(node)
+        plan = self.plan("--text", "zoe@example.com")
+        self.assertEqual([len(plan[it]) for it in ("messages", "unsearched", "masked")], [1, 0, 1])
+        self.assertIn("masked parts of 1 kept call", " ".join(plan["warnings"]))
+        self.assertEqual(self.plan("--text", "zoe@example.com", "--target", "orders/v1/notes")["masked"], [])
+
     def test_each_filter_erases_its_preview_on_running_and_retired_nodes(self):
         # [ERA-10] [FLT-8] [FLT-11]
         running, retired = nodes = self.start(2)

@@ -18,6 +18,8 @@ pub enum ErasureMatch {
     OwnRecord,
     /// It is kept, although bytes that were not searched may match.
     Unsearched,
+    /// [WHD-11] It is kept, and can have the text only under a mask.
+    Masked,
     /// It is kept.
     Other,
 }
@@ -63,6 +65,10 @@ impl ErasureMatch {
             && filter.text.is_none()
             && filter.target.is_empty()
             && filter.id.is_none();
+        let matches_without_text = || {
+            let others = Filter { text: None, ..Filter::clone(&filter) };
+            others.matches(request) != Some(false)
+        };
         // A name such as Miller must not erase all calls of the customer miller-gmbh.
         match filter
             .matches(request)
@@ -72,6 +78,7 @@ impl ErasureMatch {
             _ if is_protected => Self::Other,
             Some(true) if api.is_none() || own_api.is_some() => Self::Selected,
             None if has_unread_bytes => Self::Unsearched,
+            Some(false) | None if request.is_masked && matches_without_text() => Self::Masked,
             _ => Self::Other,
         }
     }

@@ -41,6 +41,8 @@ pub struct Request {
     pub has_text: bool,
     /// The reason that the search for text did not reach all of the message.
     pub gap: Option<SearchGap>,
+    /// Whether a search for text has met a part that the journal masks.
+    pub(super) is_masked: bool,
     /// The status with which a streamed response began.
     first_status: Status,
     /// The cause that the node states, if the request is a write whose stream was cut.
@@ -128,6 +130,7 @@ impl Request {
             peer,
             has_text: false,
             gap: None,
+            is_masked: false,
             first_status: Status::NONE,
             cut_cause: None,
             peer_name: peer.and_then(|did| Some(names.peers.find(&did)?.name.clone())),
@@ -170,6 +173,7 @@ impl Request {
 
     pub(super) fn add_searched(&mut self, searched: Searched) {
         self.has_text |= searched.is_found;
+        self.is_masked |= searched.is_masked;
         self.gap = searched.gap;
     }
 

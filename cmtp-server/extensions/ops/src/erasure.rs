@@ -17,6 +17,7 @@ mod archive;
 mod contracts;
 mod error;
 mod execute;
+mod masked;
 mod matches;
 mod names;
 mod node;
@@ -41,6 +42,7 @@ pub use crate::erasure::error::{
     ExecuteError, Failure, Gap, OptionsError, RequestError, SelectError, WaitError,
 };
 pub use crate::erasure::execute::CheckedSelection;
+pub(crate) use crate::erasure::masked::masked_warning;
 pub use crate::erasure::options::{CheckedOptions, Options};
 pub(crate) use crate::erasure::permanent::PersonName;
 pub use crate::erasure::plan::Plan;

@@ -19,6 +19,7 @@ pub struct OrderSearch<'a> {
     selected: BTreeSet<u64>,
     /// The entries of the messages that have not ended, by their first.
     open: BTreeMap<u64, Vec<u64>>,
+    returns_masked: bool,
 }
 
 /// A message that the order selects, or may select.
@@ -28,6 +29,8 @@ pub struct Found {
     pub earlier: Vec<u64>,
     /// [ERA-10] Whether it is kept, although bytes that were not searched may match.
     pub is_unsearched: bool,
+    /// [WHD-11] Whether those bytes are only the ones under a mask.
+    pub is_masked: bool,
 }
 
 impl<'a> OrderSearch<'a> {
@@ -40,7 +43,14 @@ impl<'a> OrderSearch<'a> {
             selection: Selection::default(),
             selected: BTreeSet::new(),
             open: BTreeMap::new(),
+            returns_masked: false,
         }
+    }
+
+    /// Also returns the messages that can match only under a mask, for a preview.
+    #[must_use]
+    pub fn with_masked(self) -> Self {
+        Self { returns_masked: true, ..self }
     }
 
     /// Reads the next record, and returns the message that it ends.
@@ -81,15 +91,17 @@ impl<'a> OrderSearch<'a> {
 
     fn decide(&mut self, request: Request, earlier: Vec<u64>) -> Option<Found> {
         let Order { filter, api, credentials, .. } = self.order;
-        let is_unsearched = match filter {
-            None => self.selected.remove(&request.begin).then_some(false)?,
+        let result = match filter {
+            None => self.selected.remove(&request.begin).then_some(ErasureMatch::Selected)?,
             Some(_) if request.content == Content::Forgotten => return None,
-            Some(_) => match ErasureMatch::of(&request, self.filter, api.as_deref(), credentials) {
-                ErasureMatch::Selected => false,
-                ErasureMatch::Unsearched => true,
-                ErasureMatch::OwnRecord | ErasureMatch::Other => return None,
-            },
+            Some(_) => ErasureMatch::of(&request, self.filter, api.as_deref(), credentials),
         };
-        Some(Found { request, earlier, is_unsearched })
+        let is_unsearched = match result {
+            ErasureMatch::Selected => false,
+            ErasureMatch::Unsearched => true,
+            ErasureMatch::Masked if self.returns_masked => true,
+            ErasureMatch::Masked | ErasureMatch::OwnRecord | ErasureMatch::Other => return None,
+        };
+        Some(Found { request, earlier, is_unsearched, is_masked: result == ErasureMatch::Masked })
     }
 }

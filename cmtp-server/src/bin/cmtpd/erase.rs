@@ -55,6 +55,10 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --text zoe@example.com --ignore-case --reason 'ticket 4711'
 ///   cmtpd erase --redact --target 'orders/v1/cards/**' --method POST --until 2026-03-01
 ///
+/// --text and --mentions do not search masked passwords and tokens, although a mask may cover other text
+/// too. A warning counts the kept calls with a mask, and does not change the exit code. Read such a call
+/// with `cmtpd unmask`, and erase it by its index.
+///
 /// --of erases the messages of a person, or of a target and everything below it: writes, reads and
 /// rejected requests, by any caller. It first shows what it will destroy. A batch (cmtp batch) is
 /// one message, so erasing one key erases the whole batch. Messages that only contain the same text
@@ -107,7 +111,7 @@ use crate::terminal::{confirm, note, print_line};
 ///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
 ///
-/// Exit codes: 0 on success; 1 if a message was not erased or not searched, a member or the archive has not confirmed, or the node's own entries name the person; 2 for a usage error.
+/// Exit codes: 0 on success; 1 if a message was not erased or is listed as not fully searched, a member or the archive has not confirmed, or the node's own entries name the person; 2 for a usage error.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,

@@ -189,6 +189,60 @@ fn an_erasure_lists_a_call_that_only_a_box_has() {
 }
 
 #[test]
+fn an_erasure_by_text_counts_the_kept_calls_that_have_a_mask() {
+    // [WHD-11] [ERA-10]
+    const MAIL: &str = "ann@example.com";
+    let public = Public::new("");
+    let Scene { home, node, .. } = &public.scene;
+    for (line, body, times) in [
+        ("POST /login", r#"{"user": "covered", "password": "ann@example.com"}"#, 12),
+        ("POST /orders", r#"{"mail": "ann@example.com", "password": "hunter2"}"#, 1),
+        ("POST /orders", r#"{"mail": "ann@example.com"}"#, 1),
+        ("POST /orders", r#"{"mail": "bob@example.com"}"#, 1),
+    ] {
+        for _ in 0..times {
+            public.link(&public.call(line).body(body));
+        }
+    }
+    let erase = |options: &[&str]| node.cmtpd(&[&["erase", "--redact"], options].concat());
+    let plan =
+        |options: &[&str]| erase(&[&["--dry-run", "--json"], options].concat()).succeeded().json();
+    let length = |list: &Value| list.as_array().unwrap().len();
+    for (options, erased, masked) in [
+        (&["--text", MAIL][..], 2, 12),
+        (&["--text", "nobody@example.com"], 0, 13),
+        (&["--text", MAIL, "--target", "shop:login"], 0, 12),
+        (&["--text", MAIL, "--target", "shop:orders"], 2, 0),
+        (&["--text", MAIL, "--status", "5xx"], 0, 0),
+        (&["--of", "0xS:shop:orders", "--mentions"], 3, 12),
+        (&["--of", "0xS:shop:orders"], 3, 0),
+        (&["--target", "shop:orders"], 3, 0),
+    ] {
+        let plan = plan(options);
+        let lengths = ["messages", "masked", "warnings"].map(|it| length(&plan[it]));
+        assert_eq!(lengths, [erased, masked, usize::from(masked > 0)], "{options:?}: {plan}");
+    }
+
+    // The warning is one line, and no failure.
+    let by_text = ["--text", MAIL, "--yes"];
+    let warning = ["masked parts of 12 kept calls were not searched", "…", "cmtpd unmask"];
+    let said = erase(&by_text).succeeded().err();
+    assert_has(said.lines().find(|it| it.starts_with("warning: ")).unwrap(), &warning);
+    assert_has(&erase(&by_text).exited(1).err(), &["no message matches", warning[0]]);
+    for command in ["search", "entries"] {
+        let found = home.cmtp(["audit", command, data(node), "--text", MAIL]);
+        assert_has(&found.succeeded().err(), &["masked passwords and tokens were not searched"]);
+    }
+
+    // Its advice works.
+    let entry = plan(&["--text", MAIL])["masked"][0].to_string();
+    let origin = unmasked(home, node, &entry).remove(0);
+    assert_has(&String::from_utf8_lossy(origin.data().unwrap()), &[MAIL]);
+    erase(&[entry.as_str(), "--yes"]).succeeded();
+    assert_eq!(length(&plan(&["--text", MAIL])["masked"]), 11);
+}
+
+#[test]
 fn a_route_keeps_secrets_and_withholding_stores_no_box() {
     // [WHD-6] [WHD-11] [AUD-35]
     let lists =

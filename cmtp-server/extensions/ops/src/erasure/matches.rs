@@ -22,6 +22,8 @@ pub(super) struct Matches {
     /// The number of the node's own records that match, but that no filter asks for.
     pub(super) own_records: usize,
     pub(super) unsearched: Vec<Unsearched>,
+    /// The last entries of the messages that can match only under a mask.
+    pub(super) masked: Vec<u64>,
     /// The time from which a later search may differ, if there was a search.
     pub(super) undecided_since: Option<u64>,
 }
@@ -98,16 +100,20 @@ impl Matches {
             }
             ErasureMatch::OwnRecord => self.own_records += 1,
             ErasureMatch::Unsearched => list(request.unsearched(), request.has_text_only_in_word()),
+            ErasureMatch::Masked => self.masked.push(request.index),
             // [DOR-38]
             ErasureMatch::Other
                 if let Some(user) =
-                    request.user().filter(|it| credentials.rekeyed.contains(it))
-                    && with(&credentials.rekeyed) != ErasureMatch::Other =>
+                    request.user().filter(|it| credentials.rekeyed.contains(it)) =>
             {
-                list(
-                    format!("{user} is a fingerprint under another key, and may be this user"),
-                    false,
-                );
+                match with(&credentials.rekeyed) {
+                    ErasureMatch::Other => {}
+                    ErasureMatch::Masked => self.masked.push(request.index),
+                    _ => list(
+                        format!("{user} is a fingerprint under another key, and may be this user"),
+                        false,
+                    ),
+                }
             }
             ErasureMatch::Other => {}
         }

@@ -6,7 +6,7 @@ use cmtp_client_audit::search::UserCredentials;
 use cmtp_codec::Digest;
 use cmtp_codec::display::{PrintableJson, printable};
 use cmtp_codec::http::ConsoleRequest;
-use cmtp_codec::journal::Degree;
+use cmtp_codec::journal::{Degree, MaskedDigest};
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_server_node::replica::is_importing;
 use cmtp_server_store::journal::{
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::erasure::Erasure;
 use crate::erasure::error::SelectError;
+use crate::erasure::masked::masked_warning;
 use crate::erasure::matches::{Matches, Unsearched, find_credentials};
 use crate::erasure::names::Names;
 use crate::erasure::open::{self, OpenCall};
@@ -34,6 +35,9 @@ pub struct Plan<'a> {
     mentions: Vec<Selected>,
     /// Messages that are kept, but may match the filters or mention the subject.
     pub(super) unsearched: Vec<Unsearched>,
+    /// [WHD-11] The last entries of the other kept messages in which a mask may cover the text. They are no gap,
+    /// because every login has a mask.
+    masked: Vec<u64>,
     /// The entries of the messages that the filters select, by their sender.
     senders: BTreeMap<String, Vec<u64>>,
     /// The senders of the selected messages that have not ended.
@@ -99,7 +103,7 @@ impl<'a> Plan<'a> {
         // [DOR-38] A later call can change whose an earlier one without a name is.
         let earlier = earlier.filter(|it| it.credentials.own == credentials.own);
         let since = earlier.map_or(0, |it| it.undecided_since).max(subject.since());
-        let Matches { senders, own_records, unsearched, undecided_since } =
+        let Matches { senders, own_records, unsearched, masked, undecided_since } =
             Matches::find(subject, since, &credentials, erasure)?;
         let (messages, mentions, values, events) = Default::default();
         let mut plan = Self {
@@ -107,6 +111,7 @@ impl<'a> Plan<'a> {
             messages,
             mentions,
             unsearched,
+            masked,
             senders: BTreeMap::new(),
             open_senders: BTreeSet::new(),
             own_records,
@@ -175,6 +180,10 @@ impl<'a> Plan<'a> {
             let is_erased = is_owned || is_listed && with_mentions;
             if !is_erased && subject.may_cover(&exchange) {
                 plan.add_unsearched(entry.index, &exchange, "its path may mean any other");
+            }
+            let is_absent = with_mentions && !is_erased && matches!(mention, Mention::Absent);
+            if is_absent && MaskedDigest::is_in(&message.links) {
+                plan.masked.push(entry.index);
             }
             plan.track(&exchange, is_erased);
             names.learn(entry, &exchange, subject, is_listed);
@@ -324,6 +333,7 @@ impl<'a> Plan<'a> {
             ));
         }
         lines.extend(self.kept_lines(max));
+        lines.extend(self.warning().map(|warning| format!("warning: {warning}")));
         if !self.permanent.is_empty() {
             lines.push(describe_permanent(&self.permanent, max));
         }
@@ -338,6 +348,10 @@ impl<'a> Plan<'a> {
             lines.push("every contract is asked to remove this person's rows".to_owned());
         }
         lines.join("\n")
+    }
+
+    fn warning(&self) -> Option<String> {
+        masked_warning(&self.masked, "cmtpd erase ENTRY")
     }
 
     /// Lists at most `max` messages that were not fully searched, and as many that have only a longer word.
@@ -400,6 +414,8 @@ impl<'a> Plan<'a> {
             "mentions": list(&self.mentions),
             "open_calls": self.open_calls.iter().map(open_call).collect::<Value>(),
             "unsearched": self.unsearched.iter().map(unsearched).collect::<Value>(),
+            "masked": self.masked,
+            "warnings": Vec::from_iter(self.warning()),
             "senders": self.senders,
             "own_records": self.own_records,
             "permanent": self.permanent,

@@ -14,7 +14,7 @@ use cmtp_server_store::journal::JournalEntry;
 use cmtp_view::printable;
 use serde::Serialize;
 
-use crate::erasure::PersonName;
+use crate::erasure::{PersonName, masked_warning};
 use crate::fleet::{Fleet, FleetError, FleetKey, salt};
 
 /// The archived messages that an erasure selects.
@@ -25,6 +25,8 @@ pub struct ErasurePlan {
     pub messages: Vec<PlannedMessage>,
     /// The messages that are kept, although bytes that were not searched may match.
     pub unsearched: Vec<PlannedMessage>,
+    /// [WHD-11] The other kept messages in which a mask may cover the text, each as `NODE/ENTRY`.
+    pub masked: Vec<String>,
     /// [ERA-10] The nodes' own entries that name the person, each as `NODE/ENTRY`.
     pub permanent: Vec<String>,
     /// The credentials whose calls without a name are included.
@@ -134,6 +136,7 @@ impl Fleet {
         let mut plan = ErasurePlan {
             messages: Vec::new(),
             unsearched: Vec::new(),
+            masked: Vec::new(),
             permanent: Vec::new(),
             warnings: credentials.doubts().iter().map(|doubt| format!("kept: {doubt}")).collect(),
             credentials: credentials.own,
@@ -147,6 +150,7 @@ impl Fleet {
             let entries = self.search(listed, &order, person.as_ref(), &mut plan)?;
             plan.order.searched.extend(order.filter.is_some().then_some(entries));
         }
+        plan.warnings.extend(masked_warning(&plan.masked, "cmtpd fleet erase --id ID"));
         Ok(plan)
     }
 
@@ -233,7 +237,7 @@ impl Fleet {
     ) -> Result<u64, FleetError> {
         let node = listed.certificate.number;
         let filter = order.filter();
-        let mut search = OrderSearch::new(order, &filter);
+        let mut search = OrderSearch::new(order, &filter).with_masked();
         let mut journal = Journal::of_archive(self.archive.node(listed.did), 0);
         let mut last_time = 0;
         let is_whole = loop {
@@ -282,7 +286,11 @@ impl Fleet {
 
 impl ErasurePlan {
     fn add(&mut self, node: u32, found: impl IntoIterator<Item = Found>) {
-        for Found { request, is_unsearched, .. } in found {
+        for Found { request, is_unsearched, is_masked, .. } in found {
+            if is_masked {
+                self.masked.push(format!("{node}/{}", request.index));
+                continue;
+            }
             let list = if is_unsearched { &mut self.unsearched } else { &mut self.messages };
             list.push(PlannedMessage {
                 node,

@@ -270,7 +270,7 @@ impl<'a> RetiredNode<'a> {
         let filter = order.filter_at(&self.listed.did);
         let mut search = OrderSearch::new(order, &filter);
         let mut unsearched = BTreeSet::new();
-        let mut take = |Found { request, earlier, is_unsearched }| {
+        let mut take = |Found { request, earlier, is_unsearched, .. }| {
             if is_unsearched {
                 unsearched.insert(request.index);
                 return None;

@@ -36,6 +36,9 @@ use crate::terminal::{confirm, note};
 /// message can't be fully searched, or has --text only within a longer word, the command lists it, requests
 /// the erasure of the other messages and exits 1. It also lists each configuration or policy that names the
 /// person, which stays in the journal, and exits 1.
+///
+/// --text does not search masked passwords and tokens. A warning counts the archived calls that have a mask
+/// and are kept, and does not change the exit code.
 #[derive(Args)]
 #[command(
     verbatim_doc_comment,
