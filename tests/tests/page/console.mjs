@@ -169,7 +169,7 @@ const scenarios = {
     await user.shows("a body has a PDF", "#unsearched ul");
     assert.ok((await user.texts("#unsearched li:not(.more)")).every(it => /invoices.*a body has a PDF/.test(it)));
     await checkView("unsearched");
-    assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"the search matches whole words.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
+    assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"the search matches whole words.*\r\n,+"masked passwords.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
 
     // [LOK-8] The first page of many matches has not counted the older calls.
     await search("tea");

@@ -35,7 +35,8 @@ async fn text_is_found_with_gzip_and_the_defaults_of_requests_fetch_and_openai()
         let has_path = |row: &Value| row["path"].as_str().unwrap().starts_with(path);
         assert!(matches!(&rows[..], [row] if has_path(row)), "{options:?}: {rows:?}");
     }
-    assert_eq!(audit("search", &["--text", "MÜLLER"]).err(), "cmtp: no request matches\n");
+    let said = audit("search", &["--text", "MÜLLER"]).err();
+    assert!(said.starts_with("cmtp: no request matches\n") && !said.contains("warning"), "{said}");
     assert_eq!(audit("entries", &["--text", "INV-7713"]).out().lines().count(), 1);
 
     let shown = |text: &str, options: &[&str]| {

@@ -25,6 +25,11 @@ pub struct UnsearchedGroup {
 }
 
 impl Unsearched {
+    /// [WHD-11] The clause for each search for text. It has no count, because Bloom filters skip most calls unread.
+    #[doc(hidden)]
+    pub const MASKED_NOTE: &'static str =
+        "masked passwords and tokens were not searched, nor any other text under a mask";
+
     pub(super) fn add(&mut self, request: &Request, node: Option<u32>) {
         if matches!(request.content, Content::Redacted | Content::Forgotten | Content::Expired) {
             self.erased += 1;

@@ -1,5 +1,6 @@
 //! [LOK-8] The calls that no search can find, although they may match its filters.
 
+use cmtp_client_audit::search::Unsearched;
 use cmtp_codec::Entry;
 use cmtp_codec::http::Attribution;
 use cmtp_server_store::clock;
@@ -55,6 +56,10 @@ pub(super) async fn of(
     // [LOK-22]
     if words.iter().any(Word::omits_longer_words) {
         notes.push(WHOLE_WORDS.to_owned());
+    }
+    // [WHD-11]
+    if filter.text.is_some() || !words.is_empty() {
+        notes.push(Unsearched::MASKED_NOTE.to_owned());
     }
     // [LOK-16]
     if trace.is_some() {

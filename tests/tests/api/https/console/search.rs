@@ -103,7 +103,7 @@ fn the_box_and_its_downloads_match_whole_words_unless_asked_for_a_part() {
     assert_eq!(found("text=ann@example.com"), "ann joann jo au");
     assert_eq!(found("text=ann@example.com&ignore-case=true&search=ann@example.com"), "ann");
     let (proofs, list) = unzip(&console, "/shop/proofs?search=ann@example.com");
-    assert!(proofs.len() == 1 && list.lines().count() == 3, "{list}");
+    assert!(proofs.len() == 1 && list.lines().count() == 4, "{list}");
     // [LOK-8]
     let hint = "the search matches whole words";
     assert!(list.contains(hint), "{list}");
@@ -181,7 +181,7 @@ fn a_result_has_only_matches_and_counts_the_calls_that_it_could_not_search() {
         let call = with(&bob, &format!("GET /invoice.pdf?to=buyer{number}@example.org"));
         console.call_with(call, 200, &[], b"%PDF-1.7");
     }
-    for (filter, lines) in [("text=zoe@example.com", 3), ("search=zoe@example.com", 4)] {
+    for (filter, lines) in [("text=zoe@example.com", 4), ("search=zoe@example.com", 5)] {
         let path = format!("/shop/calls?{filter}");
         let page = console.json(&path);
         assert_eq!(page["unsearched"].as_array().unwrap().len(), 3);

@@ -22,6 +22,11 @@ fn the_console_has_the_text_and_no_secret() {
         .body(r#"{"user": "clerk", "password": "typed-4711"}"#);
     console.call_with(call, 200, &[("content-encoding", "gzip")], &gzip(TOKEN));
     assert!(console.calls("/shop/calls?text=typed-4711").is_empty());
+    for (query, has_note) in [("text=typed-4711", true), ("search=clerk", true), ("limit=9", false)]
+    {
+        let notes = console.json(&format!("/shop/calls?{query}"))["notes"].to_string();
+        assert_eq!(notes.contains("masked passwords"), has_note, "{query}");
+    }
     let listed = &console.calls("/shop/calls?text=clerk")[0];
     assert_eq!(listed["path"], "/login?pwd=**********");
     let has_secret =

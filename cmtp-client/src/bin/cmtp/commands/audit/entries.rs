@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::Args;
-use cmtp_client::audit::search::micros;
+use cmtp_client::audit::search::{Unsearched, micros};
 use cmtp_client::audit::{Filter, Row, open_journal, search_rows};
 use cmtp_client::program::Progress;
 use cmtp_spec::{EntryType, Opcode};
@@ -140,6 +140,7 @@ impl Selection {
         filter.member = self.member.as_deref().map(cmtp_client::text::name);
         filter.user.clone_from(&self.user);
         filter.peer.clone_from(&self.peer);
+        let has_text = text.is_some();
         filter.text = text;
         check_unpacked(&self.source)?;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
@@ -174,6 +175,9 @@ impl Selection {
                 "cmtp: warning: {} could not be fully searched; for the reasons, use `cmtp audit search --text`",
                 count(unsearched, "message", "messages")
             );
+        }
+        if has_text {
+            terminal::say!("cmtp: note: {}", Unsearched::MASKED_NOTE);
         }
         if let Some(note) = pruned {
             terminal::say!("cmtp: note: {note}");

@@ -12,7 +12,7 @@ use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::Journal;
 use cmtp_client::audit::search::{
-    CommitSource, Filter, Listed, Listing, MissingEntries, Request, search,
+    CommitSource, Filter, Listed, Listing, MissingEntries, Request, Unsearched, search,
 };
 use cmtp_client::program::Progress;
 use cmtp_client_audit::summary::DIRECTORY;
@@ -50,7 +50,7 @@ use crate::terminal::say;
 ///
 /// A warning counts the requests that might match, but were not fully searched: a body is hashed,
 /// damaged, binary data such as a PDF file, or too large. A note counts the erased and expired ones.
-/// --unsearched lists them all.
+/// --unsearched lists them all. --text never searches masked passwords and tokens, and a note says so.
 ///
 /// Exit codes: 0 success, even if nothing matches, 2 usage error, 3 S3 is unreachable, 4 the journal is
 /// damaged, or shorter than its checkpoint.
@@ -139,6 +139,9 @@ impl Search {
             say!("cmtp: the filters could be applied to every request");
         }
         pruned.iter().for_each(|note| say!("cmtp: note: {note}"));
+        if self.filter.text.is_some() {
+            say!("cmtp: note: {}", Unsearched::MASKED_NOTE);
+        }
         let has_filters = !self.scan && self.source.path.join(DIRECTORY).is_dir();
         let lacks_terms = self.filter.text.is_some() && BloomQuery::of(&self.filter).is_empty();
         if has_filters && lacks_terms && started.elapsed() > SLOW_SEARCH {
