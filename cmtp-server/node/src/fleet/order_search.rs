@@ -39,7 +39,8 @@ impl<'a> OrderSearch<'a> {
         Self {
             order,
             filter,
-            scan: Scan::new(filter, true),
+            // [WHD-11]
+            scan: Scan::new(filter, true).with_secrets(),
             selection: Selection::default(),
             selected: BTreeSet::new(),
             open: BTreeMap::new(),
