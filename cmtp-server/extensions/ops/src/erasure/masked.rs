@@ -6,9 +6,9 @@
 
 use cmtp_view::value::count;
 
-/// Returns a warning of one line about the calls at `entries`, unless there are none. `erase` is the command
-/// that erases one of them.
-pub(crate) fn masked_warning(entries: &[impl ToString], erase: &str) -> Option<String> {
+/// Returns a warning of one line about the calls at `entries`, unless there are none. `selector` says how
+/// to erase one of them.
+pub(crate) fn masked_warning(entries: &[impl ToString], selector: &str) -> Option<String> {
     if entries.is_empty() {
         return None;
     }
@@ -18,7 +18,7 @@ pub(crate) fn masked_warning(entries: &[impl ToString], erase: &str) -> Option<S
     let more = if entries.len() > ENTRIES_SHOWN { ", …; --dry-run --json lists all" } else { "" };
     Some(format!(
         "the masked parts of {calls} were not searched ({noun} {}{more}); read such a call with \
-         `cmtpd unmask`, and run `{erase}` if it has the text",
+         `cmtpd unmask`, and erase it {selector} if it has the text",
         shown.join(", ")
     ))
 }

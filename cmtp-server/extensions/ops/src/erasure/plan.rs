@@ -351,7 +351,7 @@ impl<'a> Plan<'a> {
     }
 
     fn warning(&self) -> Option<String> {
-        masked_warning(&self.masked, "cmtpd erase ENTRY")
+        masked_warning(&self.masked, "by number")
     }
 
     /// Lists at most `max` messages that were not fully searched, and as many that have only a longer word.

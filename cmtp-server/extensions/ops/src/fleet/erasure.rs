@@ -150,7 +150,7 @@ impl Fleet {
             let entries = self.search(listed, &order, person.as_ref(), &mut plan)?;
             plan.order.searched.extend(order.filter.is_some().then_some(entries));
         }
-        plan.warnings.extend(masked_warning(&plan.masked, "cmtpd fleet erase --id ID"));
+        plan.warnings.extend(masked_warning(&plan.masked, "with --id"));
         Ok(plan)
     }
 
