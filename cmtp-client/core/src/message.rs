@@ -8,6 +8,9 @@ pub(crate) mod input;
 pub(crate) mod json;
 #[cfg_attr(not(feature = "view"), path = "message/masking_disabled.rs")]
 mod masking;
+#[cfg(all(test, feature = "view"))]
+#[expect(dead_code, reason = "only its tests use the twin in this build")]
+mod masking_disabled;
 pub(crate) mod pending;
 pub(crate) mod progress;
 pub(crate) mod recorder;

@@ -148,8 +148,8 @@ impl Streaming {
     /// Encodes the exchange in stored form as it arrives, so that a response of any size can be
     /// saved. Call this before reading, and [`Streaming::take_recorded`] after each sealed chunk.
     ///
-    /// With the feature `view`, the copy of a shared door's call for a user withholds the parts with a password or a
-    /// token.
+    /// The copy of a shared door's call for a user withholds the parts with a password or a token. Only the feature
+    /// `view` can find those. Without it, that copy withholds every body, the query and the private headers.
     #[must_use]
     pub fn recording(mut self) -> Self {
         self.reader.record();
