@@ -3,16 +3,20 @@
 mod escape;
 mod names;
 mod notation;
+mod scheme;
+mod yaml;
 
-use std::cell::OnceCell;
-use std::ops::Range;
+use std::cell::{LazyCell, OnceCell};
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use memchr::memmem;
 
 use crate::secret_fields::escape::Escape;
 use crate::secret_fields::names::{Hint, Hints, Name, Rule};
-use crate::secret_fields::notation::{Member, Notation, Value, has_parameter, url_password};
+use crate::secret_fields::notation::{
+    Member, Notation, Value, after_key, has_parameter, url_password,
+};
 
 /// A search through the pieces of one body, in time that is linear in their size.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +53,8 @@ struct Text<'a> {
     bytes: &'a [u8],
     /// The layers that are removed, from the outermost.
     escapes: &'a [Escape],
+    /// The [`Escape::borders`] of those layers, which few texts need.
+    borders: Option<&'a dyn Deref<Target = Vec<usize>>>,
     may_be_cut: bool,
     /// Whether it has the words of OAuth's request for a token.
     is_grant: OnceCell<bool>,
@@ -105,7 +111,7 @@ impl Scanner {
             }
         };
         if let Some(open) = self.open.take() {
-            let end = escaped_end(bytes, open.value, &open.escapes, start);
+            let end = escaped_end(bytes, &[], open.value, &open.escapes, start);
             // The closing escape may have begun in the tail.
             note(start..end.unwrap_or(bytes.len()).max(start));
             self.open = end.is_none().then_some(open);
@@ -127,6 +133,11 @@ impl Scanner {
     /// Notes the places of the values of names, and of JWTs. No escaping changes the letters of either.
     fn find_named(&mut self, text: &Text<'_>, note: &mut dyn FnMut(Range<usize>)) {
         self.is_form = self.is_form.or_else(|| starts_form(text.bytes));
+        // Every notation, URL and JWT has one of these signs or an escape, and many headers have none.
+        let is_sign = |it: &u8| matches!(it, b':' | b'=' | b'>' | b'.' | b'\\' | b'%' | b'&');
+        if text.bytes.len() <= SHORT_MAX && !text.bytes.iter().any(is_sign) {
+            return;
+        }
         let mut escaped = EscapedNames::default();
         let mut hints = Hints::new(text.bytes);
         while let Some(hint) = hints.next() {
@@ -141,7 +152,12 @@ impl Scanner {
                 }
             }
         }
-        self.read_escaped(text, escaped, note);
+        scheme::find_escaped(text.bytes, |colon| {
+            self.read(text, colon, &mut escaped, note);
+        });
+        if escaped.iter().any(|it| !it.is_empty()) {
+            self.read_escaped(text, escaped, note);
+        }
     }
 
     /// Notes the places of the values of `name`, and returns the end of the bytes that have no other secret.
@@ -155,11 +171,27 @@ impl Scanner {
         let bytes = text.bytes;
         let after = &bytes[name.end..];
         let mut read = name.end;
+        let mut defer = |escape: Option<Escape>| {
+            if let Some(escape) = escape.filter(|_| text.escapes.len() < ESCAPES_MAX) {
+                escaped[escape as usize].push(name);
+            }
+        };
         match name.rule {
             Rule::Key if self.source != Source::Field => return read,
-            Rule::Code if !matches!(after, [b'=' | b'%', ..]) && !text.is_grant() => return read,
-            Rule::Url if after.starts_with(b"://") => {
-                url_password(bytes, name.end + 3, text.may_be_cut).into_iter().for_each(note);
+            Rule::Code if !may_be_equals_sign(after) && !text.is_grant() => return read,
+            Rule::Url => {
+                match &bytes[name.start..] {
+                    [b':', b'/', b'/', ..] => {
+                        url_password(bytes, name.start + 3, text.may_be_cut)
+                            .into_iter()
+                            .for_each(note);
+                    }
+                    // In `\\\&#47;` the backslashes belong to inner layers.
+                    [b':', slashes @ ..] => {
+                        defer(Escape::starting(skip_backslashes(slashes)).or(Some(Escape::Json)));
+                    }
+                    _ => defer(Escape::before(bytes, name.start)),
+                }
                 return read;
             }
             _ => {}
@@ -169,7 +201,11 @@ impl Scanner {
         let mut next = Member::read(bytes, name, parameter);
         let mut escape = None;
         if next.is_none() {
-            escape = Escape::around(bytes, name.start..name.end);
+            // The header of a block may have words before its escaped line break.
+            let header =
+                after_key(after).filter(|it| matches!(it, [b'|' | b'>' | b'#' | b'!', ..]));
+            escape = header.and_then(|it| Escape::first(it, yaml::GAP_MAX));
+            escape = escape.or_else(|| Escape::around(bytes, name.start..name.end));
         }
         while let Some(member) = next {
             let begun = first_bytes(bytes, member.value, member.start);
@@ -194,9 +230,7 @@ impl Scanner {
                 }
             }
         }
-        if let Some(escape) = escape.filter(|_| text.escapes.len() < ESCAPES_MAX) {
-            escaped[escape as usize].push(name);
-        }
+        defer(escape);
         read
     }
 
@@ -207,15 +241,23 @@ impl Scanner {
         escaped: EscapedNames,
         note: &mut dyn FnMut(Range<usize>),
     ) {
-        for (escape, names) in Escape::ALL.into_iter().zip(escaped).filter(|it| !it.1.is_empty()) {
+        for (escape, mut names) in
+            Escape::ALL.into_iter().zip(escaped).filter(|it| !it.1.is_empty())
+        {
             let unescaped = escape.remove(text.bytes);
             let escapes = [text.escapes, &[escape]].concat();
-            let inner = Text::new(&unescaped.bytes, &escapes, text.may_be_cut);
+            let borders = LazyCell::new(|| escape.borders(text.bytes, &unescaped, text.borders()));
+            let inner = Text {
+                borders: Some(&borders),
+                ..Text::new(&unescaped.bytes, &escapes, text.may_be_cut)
+            };
             let mut note = |place: Range<usize>| {
                 note(unescaped.escaped_place(place.start)..unescaped.escaped_place(place.end));
             };
             let mut escaped = EscapedNames::default();
             let mut read = 0;
+            // The colons of URLs follow the other names.
+            names.sort_by_key(|it| it.start);
             for name in names {
                 let start = unescaped.place(name.start);
                 if start >= read {
@@ -253,7 +295,10 @@ impl Scanner {
 
     /// Returns the end of the value at `start`, and remembers whether the next piece has more of it.
     fn end(&mut self, text: &Text<'_>, value: Value, start: usize) -> usize {
-        if let Some(length) = value.end(&text.bytes[start..], 0) {
+        let border =
+            matches!(value, Value::Block(_)).then(|| next_border(text.borders(), start)).flatten();
+        let rest = &text.bytes[start..border.unwrap_or(text.bytes.len())];
+        if let Some(length) = value.end(rest, 0).or(border.map(|_| rest.len())) {
             let is_cut_escape = match &text.bytes[start + length..] {
                 [b'\\'] => true,
                 [b'\\', b'u', digits @ ..] => digits.len() < 4,
@@ -271,7 +316,18 @@ impl Scanner {
 
 impl<'a> Text<'a> {
     fn new(bytes: &'a [u8], escapes: &'a [Escape], may_be_cut: bool) -> Self {
-        Self { bytes, escapes, may_be_cut, is_grant: OnceCell::new(), has_state: OnceCell::new() }
+        Self {
+            bytes,
+            escapes,
+            borders: None,
+            may_be_cut,
+            is_grant: OnceCell::new(),
+            has_state: OnceCell::new(),
+        }
+    }
+
+    fn borders(&self) -> &[usize] {
+        self.borders.map_or(&[], |it| it)
     }
 
     fn is_grant(&self) -> bool {
@@ -284,10 +340,29 @@ impl<'a> Text<'a> {
 }
 
 /// Like [`Value::end`], for a value within these layers.
-fn escaped_end(bytes: &[u8], value: Value, escapes: &[Escape], from: usize) -> Option<usize> {
-    let Some((outer, inner)) = escapes.split_first() else { return value.end(bytes, from) };
+fn escaped_end(
+    bytes: &[u8],
+    borders: &[usize],
+    value: Value,
+    escapes: &[Escape],
+    from: usize,
+) -> Option<usize> {
+    let Some((outer, inner)) = escapes.split_first() else {
+        let border = next_border(borders, from);
+        return value.end(&bytes[..border.unwrap_or(bytes.len())], from).or(border);
+    };
     let text = outer.remove(bytes);
-    escaped_end(&text.bytes, value, inner, text.place(from)).map(|end| text.escaped_place(end))
+    let borders = match value {
+        Value::Block(_) => outer.borders(bytes, &text, borders),
+        _ => Vec::new(),
+    };
+    escaped_end(&text.bytes, &borders, value, inner, text.place(from))
+        .map(|end| text.escaped_place(end))
+}
+
+/// A block has no closing punctuation, so it also ends with the text that it is in.
+fn next_border(borders: &[usize], from: usize) -> Option<usize> {
+    borders.get(borders.partition_point(|it| *it < from)).copied()
 }
 
 /// Returns the first bytes of the value at `start`, at most [`RANDOM_MIN`].
@@ -345,6 +420,15 @@ fn jwt_claims_end(secret: &[u8]) -> usize {
     secret.len() - rest.len()
 }
 
+/// Returns whether `bytes` begin with `=`, or with an escape that may stand for it.
+fn may_be_equals_sign(bytes: &[u8]) -> bool {
+    matches!(skip_backslashes(bytes), [b'=' | b'%' | b'&' | b'u', ..])
+}
+
+fn skip_backslashes(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.iter().take_while(|it| **it == b'\\').count()..]
+}
+
 fn is_flag(value: &[u8]) -> bool {
     FLAGS.iter().any(|it| value.eq_ignore_ascii_case(it.as_bytes()))
 }
@@ -357,6 +441,8 @@ const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
 const RANDOM_MIN: usize = 16;
 /// Layers of escaping. Each further one would triple the passes that a hostile body can cause.
 const ESCAPES_MAX: usize = 3;
+/// Bytes. Reading so many one by one costs less than starting a vectorized search.
+const SHORT_MAX: usize = 48;
 /// Bytes of an echo. Few texts have so many by chance.
 const ECHO_START: usize = 6;
 /// Bytes, enough for the longest name with its punctuation, attributes and some white space.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use memchr::{memchr, memchr_iter};
+use memchr::{memchr, memchr_iter, memchr2_iter};
 use percent_encoding::percent_decode;
 
 use crate::body_text::json_escape;
@@ -51,11 +51,38 @@ impl Escape {
                 other => found = found.or(other),
             }
         }
-        found.or_else(|| {
-            let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;# ".contains(it);
-            let mut before = (0..name.start).rev().take(WORD_MAX);
-            Self::starting(&bytes[before.find(|at| !is_in_word(&bytes[*at]))?..])
-        })
+        found.or_else(|| Self::before(bytes, name.start))
+    }
+
+    /// Returns the kind of the escape that has the byte at `at`, or that precedes its words.
+    pub(super) fn before(bytes: &[u8], at: usize) -> Option<Self> {
+        let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;# +".contains(it);
+        let mut before = (0..at).rev().take(WORD_MAX);
+        Self::starting(&bytes[before.find(|at| !is_in_word(&bytes[*at]))?..])
+    }
+
+    /// Returns the kind of the first escape in the first line of `bytes`, within `length`.
+    pub(super) fn first(bytes: &[u8], length: usize) -> Option<Self> {
+        let mut line = (0..bytes.len()).take(length).take_while(|at| bytes[*at] != b'\n');
+        line.find_map(|at| Self::starting(&bytes[at..]))
+    }
+
+    /// Returns the places in `text` at which an embedded text ends, such as the quotes of JSON's strings.
+    ///
+    /// `text` is `escaped` without these escapes, and `outer` has such places in `escaped`.
+    pub(super) fn borders(self, escaped: &[u8], text: &Unescaped, outer: &[usize]) -> Vec<usize> {
+        let own = match self {
+            Self::Json => memchr2_iter(b'"', b'"', escaped),
+            Self::Percent => memchr2_iter(b'"', b'&', escaped),
+            Self::Entity => memchr2_iter(b'<', b'<', escaped),
+        };
+        let own = own.filter(|at| {
+            text.escaped_place(text.place(*at)) == *at && Self::starting(&escaped[*at..]).is_none()
+        });
+        let mut borders: Vec<_> =
+            own.chain(outer.iter().copied()).map(|at| text.place(at)).collect();
+        borders.sort_unstable();
+        borders
     }
 
     /// Removes these escapes from `escaped`.

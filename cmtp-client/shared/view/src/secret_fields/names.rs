@@ -13,7 +13,7 @@ pub(super) enum Hint {
     Claims(usize),
 }
 
-/// The place of one of [`NAMES`], with a digit that follows it, or the end of a URL's scheme.
+/// The place of one of [`NAMES`], with a digit that follows it, or of the colon after a URL's scheme.
 #[derive(Clone, Copy)]
 pub(super) struct Name {
     pub(super) start: usize,
@@ -79,7 +79,9 @@ impl<'a> Hints<'a> {
         loop {
             let Range { start, end } = self.window;
             if self.from < end {
-                let input = Input::new(&self.folded[..end - start]).range(self.from - start..);
+                // Zeros follow a short text, and no pattern has one.
+                let length = if start == 0 { end.max(SEARCH_MIN) } else { end - start };
+                let input = Input::new(&self.folded[..length]).range(self.from - start..);
                 if let Some(stem) = stems.find(input) {
                     self.from = start + stem.end();
                     return Some((stem.pattern().as_usize(), start + stem.start()..self.from));
@@ -116,11 +118,14 @@ impl Iterator for Hints<'_> {
                     return Some(Hint::Claims(stem.start + 1));
                 }
                 b'"' => (stem.start + 1, Rule::Code),
-                b'c' | b'C' => (stem.start, Rule::Code),
-                b':' | b'%' => (stem.start, Rule::Url),
+                b'd' | b'D' => match bytes[..stem.start] {
+                    [.., b'c' | b'C', b'o' | b'O'] => (stem.start - 2, Rule::Code),
+                    _ => continue,
+                },
+                b':' => (stem.start, Rule::Url),
                 _ => continue,
             };
-            let end = if rule == Rule::Code { start + CODE.len() } else { start };
+            let end = if rule == Rule::Code { start + CODE.len() } else { start + 1 };
             return Some(Hint::Name(Name { start, end, rule }));
         }
     }
@@ -214,27 +219,19 @@ pub(super) const NAMES: [(&str, Rule); 28] = [
     ("token", Rule::Random),
 ];
 /// Each name has one of these.
-const STEMS: [&str; 8] = ["device", "key", "pass", "pwd", "rifier", "rtion", "secret", "token"];
+const STEMS: [&str; 8] = ["device", "key", "pass", "pwd", "rifier", "rtion", "token", "secret"];
 /// OAuth's parameter. It would be a slow stem, because names such as `zip_code` are common.
 const CODE: &str = "code";
 /// The claims of a JWT follow a dot, and begin with `{"` in base64.
 const CLAIMS: &str = ".eyJ";
-/// [`CLAIMS`], [`CODE`] in JSON or a form, and the end of a URL's scheme. Their order decides which
-/// patterns the search tests together, and so changes its cost by up to a third.
-const MARKS: [&str; 11] = [
-    CLAIMS,
-    "\"code",
-    "code=",
-    "code%",
-    "code&",
-    "://",
-    r":\/",
-    "%3A%2F",
-    "%253A%252F",
-    r"code\",
-    "%3A/",
-];
+/// The end of [`CODE`] before `=` or an escape, the end of a URL's scheme, [`CODE`] in JSON, and [`CLAIMS`].
+///
+/// The search tests three bytes of eight groups of patterns at once, and pays for each text that mixes the bytes of a
+/// group. The order of [`STEMS`] and of these decides the groups, so measure a change with `call_cost.py`.
+const MARKS: [&str; 7] = ["de=", r"de\", "de&", "://", "\"code", CLAIMS, "de%"];
 /// Bytes of the longest of [`STEMS`] and [`MARKS`].
-const STEM_MAX: usize = 10;
+const STEM_MAX: usize = 6;
+/// Bytes. The search is not vectorized for a shorter text, such as most headers.
+const SEARCH_MIN: usize = 20;
 /// Bytes that are folded at once, on the stack.
 const WINDOW: usize = 1024;

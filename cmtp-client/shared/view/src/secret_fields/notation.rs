@@ -6,8 +6,10 @@ use memchr::{memchr, memmem, memrchr};
 use percent_encoding::percent_decode;
 
 use crate::body_text::HEADERS_END;
-use crate::secret_fields::RANDOM_MIN;
+use crate::secret_fields::escape::Escape;
 use crate::secret_fields::names::{Name, Rule};
+use crate::secret_fields::yaml::{self, is_space};
+use crate::secret_fields::{ESCAPES_MAX, RANDOM_MIN};
 
 /// The value of a name.
 pub(super) struct Member {
@@ -17,6 +19,8 @@ pub(super) struct Member {
     pub(super) value: Value,
     /// The place of the value's first byte.
     pub(super) start: usize,
+    /// The column of the name, if it is a key of YAML.
+    column: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +49,8 @@ pub(super) enum Value {
     Link,
     /// The rest of a line.
     Line,
+    /// The lines of YAML that are indented beyond this column.
+    Block(usize),
     /// The text of an XML element.
     Text,
     /// The start of such a text, whose end tag has not arrived and may never do so.
@@ -82,11 +88,20 @@ impl Member {
             .or_else(|| context.in_part())
             .or_else(|| context.in_element())
             .or_else(|| context.in_assignment())
+            .or_else(|| context.in_block())
             .or_else(|| context.in_line())
     }
 
-    /// Returns the next string of a list, after the one that ends at `end`.
+    /// Returns the next string of a list or the further lines of a value, after the part that ends at `end`.
     pub(super) fn next(&self, bytes: &[u8], end: usize) -> Option<Self> {
+        if let Some(column) = self.column {
+            let rest = match self.value {
+                Value::Line => yaml::next_line(&bytes[end..], column)?,
+                _ => yaml::indented(&bytes[end..], column)?,
+            };
+            let start = bytes.len() - rest.len();
+            return Some(Self { value: Value::Block(column), start, column: None, ..*self });
+        }
         if self.notation != Notation::List {
             return None;
         }
@@ -135,6 +150,7 @@ impl Value {
                 before[..before.len() - name].ends_with(b"&").then_some(name + 2)
             }
             Self::Line => matches!(last, b'\r' | b'\n').then_some(1),
+            Self::Block(column) => yaml::closer(text, column),
             Self::Text => (last == b'<').then_some(1),
             Self::CutText => matches!(last, b'<' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
@@ -168,7 +184,7 @@ impl Context<'_> {
         let is_start = |before: &[u8]| match before {
             [] | [.., b'%', b'5', b'B' | b'b'] => true,
             // A shell, PostgreSQL's connection strings and many logs have spaces between their pairs.
-            [pair @ .., b' '] if parameter == Value::Embedded => {
+            [pair @ .., b' ' | b'+'] if parameter == Value::Embedded => {
                 self.rule == Rule::Ending || self.rule == Rule::Random && last_word_has(pair, b'=')
             }
             [.., last] => b"&?#;[=\"'\n".contains(last),
@@ -184,10 +200,10 @@ impl Context<'_> {
             // An input in HTML has such a name too, but no semicolon before it.
             true if before.ends_with(b"[") => {
                 let outer = before.iter().rev().take(ATTRIBUTES_MAX).take_while(|it| **it != b'"');
-                before[..before.len() - outer.count()].ends_with(b"; name=\"")
+                ends_part_name(&before[..before.len() - outer.count()])
             }
             true => false,
-            false => before.strip_suffix(b"\"").unwrap_or(before).ends_with(b"; name="),
+            false => ends_part_name(before),
         };
         self.has_prefix(is_start)?;
         let head = &self.after[..self.after.len().min(ATTRIBUTES_MAX)];
@@ -197,7 +213,7 @@ impl Context<'_> {
 
     /// Reads `<name>`, with any namespace and attributes.
     fn in_element(self) -> Option<Member> {
-        self.after.first().filter(|it| **it == b'>' || it.is_ascii_whitespace())?;
+        self.after.first().filter(|it| b">+".contains(it) || it.is_ascii_whitespace())?;
         let opens = |before: &[u8]| {
             let name = before.strip_suffix(b":").map(|it| &it[..it.len() - prefix_length(it)]);
             name.unwrap_or(before).ends_with(b"<")
@@ -216,7 +232,8 @@ impl Context<'_> {
         let is_prose = matches!(content, [b' ', ..] | [b'.' | b',' | b'?' | b'!', b' ', ..]);
         let tag = &rest[memchr(b'<', rest).unwrap_or(rest.len())..];
         let value = match tag.iter().take(2 * PREFIX_MAX).position(|it| *it == b'>') {
-            Some(end) if tag[..end].contains(&b'/') && tag[..end].ends_with(self.name) => {
+            // The slash may have a layer of escaping that the brackets lack.
+            Some(end) if b"/\\%&".contains(&tag[1]) && tag[..end].ends_with(self.name) => {
                 Value::Text
             }
             None if tag.len() < 2 * PREFIX_MAX && !is_prose => Value::CutText,
@@ -239,20 +256,46 @@ impl Context<'_> {
             [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close || *sign == b'=',
             _ => before.last().is_none_or(|it| b" \t\n+({,:".contains(it)),
         };
-        self.strings(Notation::Other, is_start, rest)
+        let member = self.strings(Notation::Other, is_start, rest)?;
+        let is_key = *sign == b':' && member.notation == Notation::Other;
+        Some(Member { column: self.column().filter(|_| is_key), ..member })
+    }
+
+    /// Reads `name:` before a block scalar of YAML, or before a value on the next line.
+    fn in_block(self) -> Option<Member> {
+        let rest = after_key(self.after)?;
+        let key = &self.before[..self.before.len() - self.prefix_length()];
+        let (column, _) = yaml::indentation(quoted_end(key).unwrap_or(key));
+        let rest = yaml::block(rest, column).or_else(|| yaml::next_line(rest, self.column()?))?;
+        let is_start = |before: &[u8]| prefix_length(before) == 0;
+        self.member(Notation::Other, is_start, (Value::Block(column), rest))
     }
 
     /// Reads `name: ` at the start of a line, as in YAML, before a value without quotes.
     fn in_line(self) -> Option<Member> {
-        let rest = self.after.strip_prefix(b": ")?;
-        let rest = &rest[rest.iter().position(|it| *it != b' ')?..];
+        let [b':', space @ (b' ' | b'+'), rest @ ..] = self.after else { return None };
+        let rest = &rest[rest.iter().position(|it| it != space)?..];
         // These begin a variable, a comment or a structure, or end the line.
-        rest.first().filter(|it| !b"${[|>#\\\"'\r\n".contains(it))?;
-        let is_start = |before: &[u8]| {
-            let mut before = before.iter().rev().take(PREFIX_MAX);
-            before.find(|it| !matches!(it, b' ' | b'-')).is_none_or(|it| *it == b'\n')
-        };
-        self.member(Notation::Other, is_start, (Value::Line, rest))
+        rest.first().filter(|it| !b"${[#\\\"'\r\n".contains(it))?;
+        let is_block = matches!(rest, [b'|' | b'>', next, ..] if !next.is_ascii_alphabetic());
+        if is_block || is_escaped_bracket(rest) {
+            return None;
+        }
+        let is_start = |before: &[u8]| matches!(yaml::indentation(before).1, None | Some(b'\n'));
+        let member = self.member(Notation::Other, is_start, (Value::Line, rest))?;
+        Some(Member { column: self.column(), ..member })
+    }
+
+    /// Returns the column of the whole name, if it begins a line or an embedded text.
+    fn column(self) -> Option<usize> {
+        let key = &self.before[..self.before.len() - self.prefix_length()];
+        let key = quoted_end(key).filter(|_| quoted(self.after).is_some()).unwrap_or(key);
+        let (column, last) = yaml::indentation(key);
+        last.is_none_or(|it| b"\n\"'=>".contains(&it)).then_some(column)
+    }
+
+    fn prefix_length(self) -> usize {
+        if self.rule == Rule::Ending { prefix_length(self.before) } else { 0 }
     }
 
     /// Reads the start of a string or of a list of strings.
@@ -277,15 +320,41 @@ impl Context<'_> {
         (value, rest): (Value, &[u8]),
     ) -> Option<Member> {
         let has_prefix = self.has_prefix(is_start)?;
-        Some(Member { notation, has_prefix, value, start: self.length - rest.len() })
+        Some(Member { notation, has_prefix, value, start: self.length - rest.len(), column: None })
     }
 
     /// Returns whether the name ends a longer one, if `is_start` accepts the bytes before either.
     fn has_prefix(self, is_start: impl Fn(&[u8]) -> bool) -> Option<bool> {
-        let longest = if self.rule == Rule::Ending { prefix_length(self.before) } else { 0 };
+        let longest = self.prefix_length();
         let length = (0..=longest).find(|it| is_start(&self.before[..self.before.len() - it]))?;
         Some(length > 0)
     }
+}
+
+/// Returns the bytes after the colon and the spaces that follow a key of YAML.
+pub(super) fn after_key(after: &[u8]) -> Option<&[u8]> {
+    let after = quoted(after).map_or(after, |it| it.1);
+    Some(yaml::trim_spaces(after.strip_prefix(b":")?))
+}
+
+/// Returns whether `bytes` begin with the entity for `>`, within any layers of entities.
+fn is_escaped_bracket(bytes: &[u8]) -> bool {
+    if !bytes.starts_with(b"&") {
+        return false;
+    }
+    let is_in_entity = |it: &u8| it.is_ascii_alphanumeric() || b"&#;".contains(it);
+    let mut text =
+        bytes.iter().copied().take(ATTRIBUTES_MAX).take_while(is_in_entity).collect::<Vec<_>>();
+    for _ in 0..ESCAPES_MAX {
+        text = Escape::Entity.remove(&text).bytes;
+    }
+    text.starts_with(b">")
+}
+
+/// Returns whether `text` ends with `; name=`, with or without a quote.
+fn ends_part_name(text: &[u8]) -> bool {
+    let before = text.strip_suffix(b"\"").unwrap_or(text).strip_suffix(b"name=");
+    matches!(before, Some([.., b';', space]) if is_space(*space))
 }
 
 /// Returns whether a query in `bytes` has the parameter that begins with `start`.
@@ -356,9 +425,13 @@ fn quoted(bytes: &[u8]) -> Option<(Value, &[u8])> {
     }
 }
 
-/// A form has `+` for a space.
+/// Returns the bytes before a last quote.
+fn quoted_end(bytes: &[u8]) -> Option<&[u8]> {
+    bytes.strip_suffix(b"\"").or_else(|| bytes.strip_suffix(b"'"))
+}
+
 fn skip_spaces(bytes: &[u8]) -> &[u8] {
-    &bytes[bytes.iter().take_while(|it| it.is_ascii_whitespace() || **it == b'+').count()..]
+    &bytes[bytes.iter().take_while(|it| it.is_ascii_whitespace() || is_space(**it)).count()..]
 }
 
 /// Returns the bytes after `byte`, which may be percent-encoded.

@@ -183,6 +183,152 @@ fn a_value_is_masked_within_any_layers_of_escaping() {
     }
 }
 
+/// Checks that the secrets of a marked text are masked, and that masking again changes nothing.
+fn assert_hidden(marked: &str) -> String {
+    let [text, expected] = unmarked(marked);
+    let shown = with_mask(&[text.as_bytes()]);
+    let is_hidden = shown.bytes().zip(expected.bytes()).all(|it| it.0 == b'*' || it.1 != b'*');
+    assert!(is_hidden, "{marked}\n{shown}");
+    assert_eq!(with_mask(&[shown.as_bytes()]), shown, "{marked}");
+    shown
+}
+
+#[test]
+fn a_yaml_value_is_masked_on_all_of_its_lines() {
+    // [WHD-6]
+    for marked in [
+        "private_key: |\n  «-----BEGIN\n  Proc-Type: 4\n\n  +b/c=\n  -----END»\nuser: a",
+        "db:\n  password: >-\n    «a\n    b»\n\n  user: c",
+        "db:\r\n  admin_password: |+\r\n\r\n    «a\r\n    # b»\r\n  user: c",
+        "pwd: |2-\n    «a\n  b»\nuser: c",
+        "pwd: >+1  # the old one\n «a»\n# a comment",
+        "users:\n- password: |\n    «a»\n  name: b\n- - api_key: >\n      «c»\n- name: d",
+        "pwd: !!binary |\n  «YQ==»\napi_key: &shared >\n  «b»\nuser: c",
+        "\"password\": |\n  «{\"a\":\"b\",\"c\":\"</d>&e=f\"}»\nuser: g",
+        "token: |\n  «SplxlOBeZQQYbYS6WxSbIA»\nuser: a",
+        "a: 1\npwd: |\n  «b\n  c»",
+        "password:\n  «a:b\n  c»\nuser: d",
+        "db:\r\n  password: # the old one\r\n    # and more\r\n    «a»\r\n  user: b",
+        "password:\n  «pwd=a: b»\nuser: c",
+        "password: &gt;-\n  «a: b»\npwd: «&amp;c»\nuser: e",
+        "n: 1\npassword: «>a»\npwd: «&gt;b»\nuser: c",
+        "password:\n  \"«a b»\"\nuser: c",
+        "db:\n  password: «a b»\n    «c»\n  user: d",
+        "a: 1\nprivate_key: '«-----BEGIN»\n\n  «Proc-Type: 4\n\n  '»\nuser: b",
+    ] {
+        for padding in ["", "\nn: 1"] {
+            let marked = format!("{marked}{padding}");
+            let [text, expected] = unmarked(&marked);
+            assert_eq!(assert_hidden(&marked), expected);
+            let json = format!(r#"{{"a":"{0}","b":"{0}","to":"zoe"}}"#, json(&marked));
+            let shown = assert_hidden(&json);
+            assert!(shown.ends_with(r#"","to":"zoe"}"#), "{shown}");
+            for [text, expected] in [[text, expected], unmarked(&json)] {
+                for cut in 0..text.len() {
+                    let shown = with_mask(&<[_; 2]>::from(text.as_bytes().split_at(cut)));
+                    let mut pairs = shown.bytes().zip(expected.bytes());
+                    assert!(pairs.all(|it| it.0 == b'*' || it.1 != b'*'), "{cut}\n{shown}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_yaml_block_is_masked_across_pieces() {
+    // [WHD-6]
+    let marked = format!("a:\n  pwd: |\n    «{}c»", "b\"b\n\n    ".repeat(100));
+    let encoded = ENCODERS.map(|it| it(&format!("{marked}\n  to: zoe")));
+    for marked in encoded.into_iter().chain([format!("[\"{}\",\"zoe", json(&marked))]) {
+        let [text, expected] = unmarked(&marked);
+        for length in [7, 100, 1000] {
+            let shown = with_mask(&text.as_bytes().chunks(length).collect::<Vec<_>>());
+            assert!(shown.bytes().zip(expected.bytes()).all(|it| it.0 == b'*' || it.1 != b'*'));
+            assert!(shown.ends_with("zoe"), "{length}\n{shown}");
+        }
+    }
+}
+
+/// Replaces the ASCII characters for which `escape` has a result.
+fn encoded(text: &str, escape: impl Fn(u8) -> Option<String>) -> String {
+    let escape = |it: char| it.is_ascii().then(|| escape(it as u8)).flatten();
+    text.chars().map(|it| escape(it).unwrap_or_else(|| it.into())).collect()
+}
+
+/// Escapes all but letters, digits and the `safe` characters.
+fn all_but(text: &str, safe: &str, escape: fn(u8) -> String) -> String {
+    encoded(text, |it| {
+        (!it.is_ascii_alphanumeric() && !safe.contains(char::from(it))).then(|| escape(it))
+    })
+}
+
+fn only(text: &str, escaped: &str, escape: fn(u8) -> String) -> String {
+    encoded(text, |it| escaped.contains(char::from(it)).then(|| escape(it)))
+}
+
+fn json(text: &str) -> String {
+    only(text, "\"\\\r\n", |it| it.escape_ascii().to_string())
+}
+
+const ENCODERS: [fn(&str) -> String; 15] = [
+    json,
+    // PHP, Go and serialize-javascript.
+    |it| json(it).replace('/', r"\/"),
+    |it| only(&json(it), "<>&", |it| format!("\\u{it:04x}")),
+    |it| only(&json(it), "<>/", |it| format!("\\u{it:04X}")),
+    // Python's `quote` without and with its safe `/`, `quote_plus`, and `encodeURIComponent`.
+    |it| all_but(it, "-_.~", |it| format!("%{it:02X}")),
+    |it| all_but(it, "-_.~/", |it| format!("%{it:02X}")),
+    |it| all_but(it, "-_.~/", |it| format!("%{it:02x}")),
+    |it| all_but(it, "-_.~ ", |it| format!("%{it:02X}")).replace(' ', "+"),
+    |it| all_but(it, "-_.!*() ", |it| format!("%{it:02x}")).replace(' ', "+"),
+    |it| all_but(it, "-_.~!*'()", |it| format!("%{it:02X}")),
+    |it| htmlize::escape_attribute(it).into(),
+    |it| only(it, "\"<>&'", |it| format!("&#{it};")),
+    // Mustache, and OWASP's encoders.
+    |it| only(&htmlize::escape_attribute(it), "'/`=", |it| format!("&#x{it:X};")),
+    |it| all_but(it, ",.-_ ", |it| format!("&#x{it:x};")),
+    |it| all_but(it, ",.-_ ", |it| format!("&#{it};")),
+];
+
+#[test]
+fn a_secret_is_masked_within_any_three_common_encoders() {
+    // [WHD-6]
+    let texts = [
+        "postgres://app:«S»@db:5432/shop",
+        "redis://:«%2F%40S»@cache",
+        r#"{"dsn": "amqp://ann%40example.com:«S!$&'+=»@broker/a", "n": 1}"#,
+        r#"{"user": "a", "password": "«S /\"a&+S»", "n": 1}"#,
+        r#"{"api_key": ["«S»", "«S»"], "n": 1}"#,
+        r#"{"grant_type":"authorization_code","code":"«S»"}"#,
+        "{'token': '«SplxlOBeZQQYbYS6S»', 'n': 1}",
+        "/in?user=a&password=«S%26/S»&n=1",
+        "/back?state=1&code=«SplxlOBeZQQYbYS6S»",
+        "host=db password=«S» dbname=shop",
+        "Server=a;Password=«S»;User=b",
+        "<a><b:Password Type=\"c\">«S /S»</b:Password></a>",
+        "<login user=\"a\" password=\"«S S»\"/>",
+        r#"{ login(user: "a", password: "«S»") { id } }"#,
+        "a; name=\"pwd\"\r\n\r\n«S S»\r\n--B",
+        "db:\n  password: «S S»\n  user: a",
+        "db:\n  password:\n    «S»\n  user: a",
+        "db:\n- private_key: |\n    «S/\"&<\n    S»\n  user: a",
+        "password: >2- # a comment\r\n  «S\r\n  S»\r\nuser: a",
+    ];
+    let layers = prop::collection::vec(0..ENCODERS.len(), 0..=ESCAPES_MAX);
+    let cases = (select(texts.to_vec()), "[a-zA-Z][a-zA-Z0-9]{5,12}", layers);
+    let mut runner = TestRunner::deterministic();
+    for _ in 0..20_000 {
+        let (text, secret, layers) = cases.new_tree(&mut runner).unwrap().current();
+        let parts = text.split_inclusive(['«', '»']);
+        let filled =
+            parts.map(|it| if it.ends_with('»') { it.replace('S', &secret) } else { it.into() });
+        assert_hidden(
+            &layers.iter().fold(filled.collect(), |text: String, it| ENCODERS[*it](&text)),
+        );
+    }
+}
+
 #[test]
 fn the_password_of_a_url_is_masked() {
     // [WHD-6]
@@ -191,6 +337,9 @@ fn the_password_of_a_url_is_masked() {
         "amqp://ann@example.com:«1p@ss»@broker",
         "smb://corp;ann:«a»@files smtp://ann.b+shop@example.com:«b»@mail",
         "to=redis%3A%2F%2F%3A«b»%40cache%2F0&n=1",
+        "pg%25253A%25252F%25252Fapp%25253A«b»%252540db pg%253A//app%253A«c»%2540db",
+        "pg&colon;&sol;&sol;app&colon;«b»&commat;db",
+        r"pg:\\\&#x2F;\\\&#x2F;app:«b»@db",
         "to=postgres%3A//app%3A«b»%40db/shop&n=1",
         "http://shop:8080/a:b@c http://shop:80,ann@example.com https://[::1]:80 ssh://git@host:22",
         r#"{"a":"http://shop:80","b":"ann@example.com","c":"https://shop?to=mailto:ann@example.com"}"#,
@@ -264,8 +413,9 @@ fn a_name_is_found_at_any_place_of_a_long_text() {
 #[test]
 fn the_places_are_within_the_piece_for_any_text() {
     let words = r#"pwd code token key device_code %de .eyJ \ \" \u0022 \u00 \n % %22 %25 %5C %3A%2F &quot; &amp; &#
-        ; & = : :// :\/ @ " ' [ ] , < > </ <![CDATA[ name= state= é 1234567890123456"#;
-    let words = Vec::from_iter(words.split_whitespace().chain([" ", "\r\n\r\n"]));
+        ; & = : :// :\/ @ " ' [ ] , < > </ <![CDATA[ name= state= é 1234567890123456 pwd: | # + 3a 58; &#47; %2F"#;
+    let words =
+        Vec::from_iter(words.split_whitespace().chain([" ", "\r\n\r\n", "\n ", "\npwd: |\n "]));
     let texts = (prop::collection::vec(select(words), 24), 1..64_usize);
     let mut runner = TestRunner::deterministic();
     for _ in 0..5_000 {
@@ -377,6 +527,9 @@ fn other_values_are_untouched() {
         "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",
         "login(\n  password: $password\n)\npassword:\n  type: string\nhas_password: true\n",
         r#"{"error":"password: too short"}"#,
+        "password: |\nuser: a\npwd:\nname: b\nsecret:\n  secretName: SplxlOBeZQQYbYS6WxSbIA\n",
+        "password:\n  valueFrom:\n    name: a\napi_key:\n  - name: b\nhas_password: >\n  yes\nn: 1",
+        "if not password:\n    return\nPassword:\n  <input>\n| password: | a |\n  b",
         r#"mutation In($password: String!) { login(password: $password, n: "a") }"#,
     ] {
         assert_eq!(with_mask(&[text.as_bytes()]), text);
