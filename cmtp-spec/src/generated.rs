@@ -1464,6 +1464,16 @@ pub mod headers {
     pub const KEYS: &str = "cmtp-keys";
     /// Signature by the newest `layer` key in that list over the subject, the payload's digest and the headers: 64 bytes, in base64.
     pub const SIGNATURE: &str = "cmtp-signature";
+    /// Only in an inner call: the id of the outermost call's user, or else the DID of its caller.
+    pub const FOR: &str = "cmtp-for";
+    /// Only if the route lists this header: the groups of the caller or user, as a JSON array of strings in ASCII.
+    pub const GROUPS: &str = "cmtp-groups";
+    /// Only on an API route that lists its methods: the request's method.
+    pub const METHOD: &str = "cmtp-method";
+    /// Only in a request to an API with a query that is not empty: `http-query`, unchanged.
+    pub const QUERY: &str = "cmtp-query";
+    /// Only on a route whose service may make inner calls: the text that it puts before their subjects.
+    pub const VIA: &str = "cmtp-via";
 }
 
 /// Headers sent to an HTTP service: `spec/26-http.md`.

@@ -9,6 +9,8 @@ from reader import *
 HEADERS = list(_table("service-headers", "name"))
 TOLD, KEYS, SIGNATURE = HEADERS[:6], "cmtp-keys", "cmtp-signature"
 CALLER, USER, PEER = "cmtp-caller", "cmtp-user", "cmtp-peer"
+FURTHER = {"cmtp-for": "corp/ada", "cmtp-groups": '["b\\u00fccher","staff"]', "cmtp-method": "DELETE",
+           "cmtp-query": "status=open&q=a%20b", "cmtp-via": f"cmtp.bus.call.{'0' * 16}.shop.{'1' * 32}."}
 NOTES = {
     "Told": ("BASIC", "what a node tells, and what a service takes from it", "NAT-23"),
     "Text": ("AMBIGUITY", "targets, bodies and subjects that look like others", "NAT-23"),
@@ -16,6 +18,7 @@ NOTES = {
     "OtherNode": ("CONFUSION", "another node's request, or by a key that the node does not have for this", "NAT-23 NKY-10"),
     "Late": ("REPLAY", "a request after its time", "NAT-23"),
     "Forwarded": ("CONFUSION", "a request from a peer, which must not pass as a direct one or as another peer's", "NAT-23 MSH-14"),
+    "Further": ("FORGERY", "the headers that only some requests have", "NAT-50"),
     "User": ("CONFUSION", "a request for a door's user, which must not pass as a caller's, or the reverse", "NAT-24"),
 }
 
@@ -68,7 +71,8 @@ def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at
     text, signature = signed_text(subject, headers, payload), base64_of(headers[SIGNATURE])
     require(any(_holds(key, use_of(headers), text, signature) for key in keys.valid("layer", at)), "NAT-23", "not signed by a layer key that is valid")
     require(at < int(headers["cmtp-deadline"]), "NAT-23", "its time is over")
-    return {"user": headers[USER]} if USER in headers else {"caller": headers[CALLER]}
+    further = {name: headers[name] for name in FURTHER if name in headers}
+    return ({"user": headers[USER]} if USER in headers else {"caller": headers[CALLER]}) | ({"further": further} if further else {})
 
 
 def _holds(key: bytes, use: str, text: bytes, signature: bytes) -> bool:
@@ -85,6 +89,7 @@ def run_sign(case: dict) -> dict:
         headers = for_user(headers, case["user"])
     if "peer" in case:
         headers[PEER] = did_of(case["peer"])
+    headers |= case.get("further", {})
     text = signed_text(case["subject"], headers, case["payload"])
     return {"text": text.decode(), "headers": headers | signature_header(case["seed"], use_of(headers), case["subject"], headers, case["payload"])}
 
@@ -112,6 +117,8 @@ def make(File, key_list, seed, at: int):
     case("a forwarded write", "Forwarded", peer=public_key(seed("other")))
     case("a write for a user", "User", user="corp/ada")
     case("a read for the anonymous user", "User", target="0xS:orders:list", write=False, user="anonymous")
+    case("a write with a query", "Further", further={"cmtp-query": FURTHER["cmtp-query"]})
+    case("an inner call with all further headers", "Further", user="service/shop", further=FURTHER)
 
     f.group("caller")
     signed = key_list().encode()
@@ -170,4 +177,12 @@ def make(File, key_list, seed, at: int):
     case("a caller's write with a user", "User", "NAT-24", made(cmtp_user="corp/ada"))
     case("a caller's write with an empty user", "User", "NAT-24", made(cmtp_user=""))
     case("a direct write with an empty peer", "Forwarded", "NAT-23", made(cmtp_peer=""))
+    inner = made(user="service/shop", use="user", passed=FURTHER)
+    case("an inner call with all further headers", "Further", headers=inner)
+    case("a caller in no group", "Further", headers=made(passed={"cmtp-groups": "[]"}))
+    for name, value in FURTHER.items():
+        case(f"with {name}", "Further", headers=made(passed={name: value}))
+        case(f"with {name} added", "Further", "NAT-23", made() | {name: value})
+        case(f"with {name} changed", "Further", "NAT-23", inner | {name: value[:-1]})
+        case(f"with {name} removed", "Further", "NAT-23", {other: it for other, it in inner.items() if other != name})
     return f

@@ -66,6 +66,8 @@ struct NatsRequest<'a> {
     replaced: Option<Field>,
     door_user: Option<String>,
     is_of_listener: bool,
+    /// [NAT-50] The node's own headers that only some requests have. Their values are one line of ASCII.
+    further: Vec<(&'static str, String)>,
 }
 
 impl Plain {
@@ -137,6 +139,7 @@ impl Planner for Plain {
             payload,
             door_user: request.door_user.map(str::to_owned),
             is_of_listener: request.is_in_node,
+            further: Vec::new(),
         };
         Ok(Plan { needs, ..Plan::new(work, handling) })
     }
@@ -197,6 +200,9 @@ impl NatsRequest<'_> {
     fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
         let Self { service, subject, payload, .. } = self;
         let mut headers = service.headers.to_nats(&self.headers)?;
+        for (name, value) in &self.further {
+            headers.insert(*name, value.as_str());
+        }
         let signer = service.requester.bus.keys.signer();
         // [NAT-23] [NAT-24]
         CallerHeaders::new(signer.keys.public(), call).insert_into(

@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn caller_header_vectors() {
-        // [NAT-23] [NAT-24] cmtp-spec/vectors/caller.json
+        // [NAT-23] [NAT-24] [NAT-50] cmtp-spec/vectors/caller.json
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cmtp-spec/vectors/caller.json");
         let file: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         let mut count = 0;
@@ -105,6 +105,9 @@ mod tests {
         let mut headers = HeaderMap::new();
         // An existing header must be replaced, not duplicated.
         headers.insert(headers::NODE, "did:key:zSomebody");
+        for (name, value) in test["further"].as_object().into_iter().flatten() {
+            headers.insert(name.as_str(), value.as_str().unwrap());
+        }
         let payload = bytes("payload");
         let user = test["user"].as_str();
         caller_headers.insert_into(&mut headers, text("subject"), &payload, user, Some(&signer));
