@@ -71,6 +71,7 @@ pub mod hash;
 pub mod http;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod inline;
+pub mod inner_calls;
 pub mod input;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod journal;

@@ -1104,6 +1104,14 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const MCP_ID_MAX: u64 = 1_024;
+    /// Maximum number of ancestors of an inner call.
+    ///
+    /// Unit: levels.
+    pub const INNER_LEVELS_MAX: u64 = 8;
+    /// Maximum number of inner calls below one outer call, on all levels together.
+    ///
+    /// Unit: calls.
+    pub const INNER_CALLS_MAX: u64 = 128;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1364,6 +1372,12 @@ pub mod binding {
     pub const MASKED_FIELD: &str = "cmtp-masked";
     /// HPKE `info` for the box of a MASKED frame (RFC 9180).
     pub const MASKED_INFO: &str = "cmtp/0 masked";
+    /// Literal private field of an inner call's admit layer: its ancestors.
+    pub const PARENTS_FIELD: &str = "cmtp-parents";
+    /// Literal private field of an inner call's admit layer: the user or DID of its outer call.
+    pub const FOR_FIELD: &str = "cmtp-for";
+    /// Literal public field of a parent's serve layer or last segment: its inner calls.
+    pub const CALLS_FIELD: &str = "cmtp-calls";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.
