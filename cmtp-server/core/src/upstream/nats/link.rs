@@ -187,7 +187,8 @@ impl Drop for NatsLink {
 
 impl LinkState {
     fn new(LinkSettings { lane, links, endpoint, keys, metrics }: LinkSettings) -> Self {
-        let prefix = cmtp_bus::inbox_prefix(endpoint.url.borrow().reveal());
+        let mut prefix = cmtp_bus::inbox_prefix(endpoint.url.borrow().reveal());
+        prefix.insert_str(prefix.rfind('.').map_or(0, |dot| dot + 1), INBOX_MARK);
         Self {
             lane,
             name: lane.name(),
@@ -233,3 +234,13 @@ impl SentRequest {
         self.pending.next().await
     }
 }
+
+/// [NAT-60] Returns whether the node may publish on `reply`, a subject that another client has chosen.
+///
+/// That client could otherwise reach a service, or forge a reply, with the node's permissions.
+pub(super) fn may_answer(reply: &str) -> bool {
+    reply.starts_with('_') && !reply.split('.').any(|token| token.starts_with(INBOX_MARK))
+}
+
+/// The start of the random token in a link's inbox. It also identifies the inboxes of other nodes.
+const INBOX_MARK: &str = "cmtpd-";
