@@ -78,7 +78,7 @@ pub use crate::config::limit_rule::LimitRule;
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
 pub use crate::config::mcp::{SharedEndpoint, lists_path};
-pub(crate) use crate::config::nats_route::NamedSubjects;
+pub(crate) use crate::config::nats_route::{NamedSubjects, NatsPrefix, nats_prefixes};
 pub use crate::config::nats_route::{NatsRoute, misspelled_resource, would_expose_bus};
 pub use crate::config::paths::CERTIFICATES;
 pub use crate::config::paths::CLUSTER;

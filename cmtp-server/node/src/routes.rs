@@ -80,8 +80,7 @@ impl RouteServices {
     /// Returns a warning for each route that could not be opened, and for each API whose service is down.
     pub(super) fn warnings(&self) -> Vec<String> {
         let on_http = self.upstreams.iter().flat_map(|it| it.warnings());
-        let on_nats = self.plain_services.iter().filter_map(|it| it.failing_api());
-        let on_nats = on_nats.map(|api| format!("no upstream of the API {} responds", api.name));
+        let on_nats = self.plain_services.iter().flat_map(|it| it.warnings());
         self.warnings.iter().cloned().chain(on_http).chain(on_nats).collect()
     }
 

@@ -1,5 +1,7 @@
 //! Shared doors and their users: `cmtp-spec/spec/33-shared-door.md`.
 
+use std::collections::BTreeSet;
+
 use cmtp_codec::PolicyName;
 use cmtp_codec::http::{ApiName, Attribution, DoorUser};
 use cmtp_codec::{Fqmn, PublicKey};
@@ -43,6 +45,11 @@ impl User {
     /// Returns the id, such as `corp/ada`.
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Returns the names of the groups.
+    pub const fn groups(&self) -> &BTreeSet<String> {
+        &self.subject.groups
     }
 
     /// Returns the value of an attribute.

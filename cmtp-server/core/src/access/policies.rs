@@ -1,6 +1,6 @@
 //! The active policy set, reloaded from its directory. See `cmtp-spec/spec/23-policies.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +52,11 @@ impl PolicyCaller {
         let user = self.token_subject.attributes.get(binding::LOGIN_USER)?.as_str();
         let is_logged_in_here = self.peer.is_none() && self.granted == GrantedBy::Session;
         if is_logged_in_here { Some(user) } else { None }
+    }
+
+    /// Returns the caller's groups, unless they are only a peer's word.
+    pub(crate) fn own_groups(&self) -> Option<&BTreeSet<String>> {
+        self.peer.is_none().then_some(&self.subject.groups)
     }
 
     /// Returns whether neither the policies nor the team have changed.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::https::{EXPECTED_HOST, public_host};
 use super::limit_rule::LimitRule;
+use super::nats_route::NatsPrefix;
 use super::prefixes::Prefix;
 use super::route::{RouteEntry, is_passable};
 use super::upstream::To;
@@ -245,7 +246,7 @@ impl ApiSettings {
     }
 
     /// Applies the limits of NATS, which has no streams and cannot cancel a request.
-    pub(super) fn on_nats(self, prefix: &str) -> Self {
+    pub(super) fn on_nats(self, prefixes: &[NatsPrefix]) -> Self {
         Self {
             duplex: Some(false),
             finishes_writes: true,
@@ -254,7 +255,7 @@ impl ApiSettings {
                 ClientAddress::OfListener => ClientAddress::Hidden,
                 chosen => chosen,
             },
-            withheld: self.withheld.on_nats(prefix),
+            withheld: self.withheld.on_nats(prefixes),
             ..self
         }
     }

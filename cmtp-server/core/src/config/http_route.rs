@@ -339,7 +339,7 @@ pub(super) fn first_misplaced_key(entry: &RouteEntry, to: &Destination) -> Optio
     let is_local = matches!(to, Destination::Local(_));
     let keys = [
         ("a list in `to`", !entry.to.others.is_empty()),
-        ("paths", entry.paths.is_some()),
+        ("paths", is_local && entry.paths.is_some()),
         ("api", is_local && entry.api.is_some()),
         ("health", entry.health.is_some()),
         ("http2", entry.http2.is_some()),
@@ -347,7 +347,7 @@ pub(super) fn first_misplaced_key(entry: &RouteEntry, to: &Destination) -> Optio
         ("drop-trailers", entry.drop_trailers.is_some()),
         ("sticky", entry.sticky.is_some()),
         ("tls", entry.tls.is_some()),
-        ("methods", entry.methods.is_some()),
+        ("methods", entry.methods.is_some() && (is_local || entry.api.is_none())),
         ("plain", entry.plain.is_some()),
         ("refusals", is_local && entry.refusals.is_some()),
         ("secret", entry.secret.is_some()),
@@ -396,7 +396,7 @@ fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
 }
 
 const READS: [&str; 2] = ["GET", "HEAD"];
-const WRITES: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
+pub(super) const WRITES: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
 pub(super) const NO_EFFECT: &str = "no-effect";
 /// Maximum bytes of a secret file: more than any server accepts in a header.
 const SECRET_MAX: u64 = 16 * 1024;

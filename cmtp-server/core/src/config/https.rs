@@ -191,7 +191,8 @@ impl Config {
         hosts.sort_unstable();
         if let Some([host, _]) = hosts.array_windows().find(|[one, next]| one == next) {
             return Err(invalid(format!(
-                "the host name {host} is public twice; give each API a host name of its own"
+                "the host name {host} is public twice; list the services under `paths` of one route if all are on \
+                 NATS or all on HTTP, or give each API a host name of its own"
             )));
         }
         let Some(https) = &self.https else { return Ok(()) };

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use cmtp_codec::http::{ApiPath, path_is_within};
 
-use super::HttpRouteError;
 use super::route::RouteEntry;
 use super::upstream::To;
+use super::{HttpRouteError, NatsRoute};
 
 /// A path prefix, and the URLs of its upstreams.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,14 @@ impl Prefix {
             if !is_prefix(path) {
                 return invalid(EXPECTED_PREFIX);
             }
-            if !to
+            if entry.to.is_missing() || entry.to.first.starts_with("nats") {
+                if !to.first.starts_with("nats:") || !to.others.is_empty() {
+                    return invalid(EXPECTED_NATS);
+                }
+                if !path.split('/').skip(1).all(NatsRoute::is_token) {
+                    return invalid(EXPECTED_TOKENS);
+                }
+            } else if !to
                 .urls()
                 .all(|it| matches!(it.split_once(':'), Some(("http" | "https" | "unix", _))))
             {
@@ -62,6 +69,9 @@ fn is_prefix(path: &str) -> bool {
 /// The punctuation that no server takes for a separator or an escape, and no operator for a wildcard.
 const PLAIN: &[u8] = b"-._~@";
 const EXPECTED_PREFIX: &str = "expected prefixes such as \"/api\", with only letters, digits, `-`, `.`, `_`, `~` and `@` between their slashes; `to` serves all other paths";
+const EXPECTED_NATS: &str = "expected one prefix for each path, such as \"nats:orders\"; HTTP services need an API whose `to` is an HTTP URL";
+const EXPECTED_TOKENS: &str =
+    "a path of an API on NATS has only letters, digits, `-` and `_` between its slashes";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -90,7 +100,7 @@ mod tests {
             (with("/a").replace("unix:/a", "unix:/a:/v1"), "must have the same path"),
             (with("/a").replace("unix:/a", "http://a.example"), "must have the same path"),
             (with("/a").replace("unix:/a", "nats:a"), "paths: expected URLs"),
-            (with("/a").replace("http://127.0.0.1:1", "nats:a"), "paths is for an HTTP service"),
+            (with("/a").replace("http://127.0.0.1:1", "nats:a"), "paths: expected one prefix"),
             (with("/a").replace("api = \"", "target = \"0xS:"), "only a route with `api`"),
         ]) {
             let message = Config::from_toml(&text).map(drop).unwrap_err().to_string();

@@ -126,23 +126,25 @@ impl RouteConfig {
                 return Err(ConfigError::WriteOpcode { target: entry.target, service, opcode });
             }
         }
+        for to in entry.paths.iter().flat_map(BTreeMap::values) {
+            if let Some(prefix) = to.first.strip_prefix("nats:") {
+                entry.check_subject("paths", prefix)?;
+            }
+        }
         let on_nats = |subject| {
             NatsRoute::destination(&entry, subject).map_err(|error| entry.http_error(error))
         };
         let to = match entry.to.first.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
-            Some(("nats", prefix)) if entry.api.is_some() && prefix.ends_with(['>', '*']) => {
-                let expected =
-                    "an API has all subjects below its prefix; write nats:shop for shop.>";
+            Some(("nats", subject)) => on_nats(Some(entry.check_subject("to", subject)?))?,
+            None if entry.to.first == "nats" => on_nats(None)?,
+            None if entry.to.is_missing() && entry.api.is_some() && entry.paths.is_some() => {
+                on_nats(None)?
+            }
+            None if entry.to.is_missing() => {
+                let expected = "missing; only an API whose `paths` lead to NATS may omit it";
                 return Err(entry.http_error(HttpRouteError::ApiKey { key: "to", expected }));
             }
-            Some(("nats", subject)) => {
-                // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
-                check_subject(subject)
-                    .map_err(|error| ConfigError::Subject { subject: subject.into(), error })?;
-                on_nats(Some(subject))?
-            }
-            None if entry.to.first == "nats" => on_nats(None)?,
             Some(("http" | "https" | "unix", _)) => {
                 let route = HttpRoute::from_entry(&entry, serves_writes);
                 Destination::Http(Box::new(route.map_err(|error| entry.http_error(error))?))
@@ -159,7 +161,7 @@ impl RouteConfig {
         for header in &entry.headers {
             // [NAT-3] A NATS service gets a header in the listed spelling.
             let name = if to.is_nats() { header.to_ascii_lowercase() } else { header.clone() };
-            if !is_passable(&name) {
+            if !(is_passable(&name) || to.is_nats() && name == cmtp_spec::headers::GROUPS) {
                 return Err(ConfigError::Header { header: header.clone() });
             }
         }
@@ -208,9 +210,10 @@ impl RouteConfig {
         api_of(self).map(|api| &api.name)
     }
 
-    /// Returns `headers` as the names of fields.
+    /// Returns `headers` as the names of fields. [NAT-50] No field stands for `cmtp-groups`.
     pub(crate) fn lower_case_headers(&self) -> Vec<String> {
-        self.headers.iter().map(|name| name.to_ascii_lowercase()).collect()
+        let names = self.headers.iter().map(|name| name.to_ascii_lowercase());
+        names.filter(|name| is_passable(name)).collect()
     }
 
     pub(super) fn to_entry(&self) -> RouteEntry {
@@ -238,7 +241,7 @@ impl RouteConfig {
     }
 }
 
-/// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
+/// Returns the subject or the prefix in the route's `to`. An API may have further prefixes under `paths`.
 pub fn nats_subject(route: &RouteConfig) -> Option<&str> {
     match route.service() {
         Destination::Nats(subject) => subject.as_deref(),
@@ -253,6 +256,7 @@ pub(super) struct RouteEntry {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) target: String,
     pub(super) api: Option<String>,
+    #[serde(default, skip_serializing_if = "To::is_missing")]
     pub(super) to: To,
     pub(super) paths: Option<BTreeMap<String, To>>,
     timeout_ms: Option<u64>,
@@ -383,6 +387,22 @@ impl RouteEntry {
 
     fn http_error(&self, error: HttpRouteError) -> ConfigError {
         ConfigError::Http { target: self.target.clone(), error }
+    }
+
+    /// Returns `subject`, which follows `nats:` in the value of `key`, if it is valid.
+    fn check_subject<'a>(
+        &self,
+        key: &'static str,
+        subject: &'a str,
+    ) -> Result<&'a str, ConfigError> {
+        if self.api.is_some() && subject.ends_with(['>', '*']) {
+            let expected = "an API has all subjects below its prefix; write nats:shop for shop.>";
+            return Err(self.http_error(HttpRouteError::ApiKey { key, expected }));
+        }
+        // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
+        check_subject(subject)
+            .map_err(|error| ConfigError::Subject { subject: subject.into(), error })?;
+        Ok(subject)
     }
 
     /// Whether the node signs the caller's identity for this service.

@@ -14,14 +14,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::route::RouteEntry;
 use super::{HttpRouteError, TlsSettings};
 
-/// The value of `to`: a string, or a non-empty list of strings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The value of `to`: a string, or a non-empty list of strings. The default stands for a missing key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct To {
     pub(super) first: String,
     pub(super) others: Vec<String>,
 }
 
 impl To {
+    pub(super) fn is_missing(&self) -> bool {
+        self.first.is_empty()
+    }
+
     pub(super) fn urls(&self) -> impl Iterator<Item = &String> {
         [&self.first].into_iter().chain(&self.others)
     }

@@ -6,6 +6,7 @@ use std::ops::BitOr;
 use cmtp_codec::http::{ApiPath, McpEndpoint, PathList};
 use percent_encoding::percent_decode_str;
 
+use super::nats_route::{NatsPrefix, below};
 use super::prefixes::Prefix;
 use super::route::RouteEntry;
 use super::{Config, HttpRouteError, NatsRoute, RouteConfig, api_of};
@@ -17,8 +18,8 @@ pub struct WithheldPaths {
     response: PathList,
     keep_secrets: PathList,
     mcp: Option<McpEndpoint>,
-    /// The prefix of an API on NATS, written as a path.
-    nats_prefix: Option<String>,
+    /// The prefixes of an API on NATS, with their subjects written as paths.
+    nats_prefixes: Vec<NatsPrefix>,
 }
 
 /// The parts of one call that are withheld.
@@ -58,12 +59,16 @@ impl WithheldPaths {
             response: list("withhold-response", &entry.withhold_response)?,
             keep_secrets: list("keep-secrets", &entry.keep_secrets)?,
             mcp,
-            nats_prefix: None,
+            nats_prefixes: Vec::new(),
         })
     }
 
-    pub(super) fn on_nats(self, prefix: &str) -> Self {
-        Self { nats_prefix: Some(format!("/{}", prefix.replace('.', "/"))), ..self }
+    pub(super) fn on_nats(self, prefixes: &[NatsPrefix]) -> Self {
+        let as_paths = |NatsPrefix { path, subject }: &NatsPrefix| NatsPrefix {
+            path: path.clone(),
+            subject: format!("/{}", subject.replace('.', "/")),
+        };
+        Self { nats_prefixes: prefixes.iter().map(as_paths).collect(), ..self }
     }
 
     /// Adds the paths that `other` withholds.
@@ -97,8 +102,8 @@ impl WithheldPaths {
 
     /// Returns what is withheld of a call to `path`.
     pub fn at(&self, path: &str) -> Withheld {
-        if let Some(prefix) = &self.nats_prefix {
-            return self.listed_on_nats(prefix, path);
+        if !self.nats_prefixes.is_empty() {
+            return self.listed_on_nats(path);
         }
         let Some(endpoint) = &self.mcp else { return self.listed(path) };
         // [WHD-1]
@@ -112,14 +117,23 @@ impl WithheldPaths {
 
     /// [WHD-1] Callers and operators think in subjects, so they type dots, or include the prefix. Neither
     /// mistake may store a password.
-    fn listed_on_nats(&self, prefix: &str, path: &str) -> Withheld {
+    fn listed_on_nats(&self, path: &str) -> Withheld {
         let path = percent_decode_str(path).decode_utf8_lossy();
-        if !path.split('/').all(|it| it.is_empty() || NatsRoute::is_token(it)) {
-            return self.at_any_path();
+        let has_tokens = path.split('/').all(|it| it.is_empty() || NatsRoute::is_token(it));
+        let served = self.nats_prefixes.iter().find_map(|it| Some((it, below(&path, &it.path)?)));
+        let (true, Some((own, rest))) = (has_tokens, served) else { return self.at_any_path() };
+        let exact = self.listed(&path);
+        let mut all = exact | self.listed(&format!("{}{rest}", own.subject));
+        for prefix in &self.nats_prefixes {
+            for typed in [Some(&*path), below(&path, &prefix.path)].into_iter().flatten() {
+                let meant = below(typed, &prefix.subject).map(|it| format!("{}{it}", prefix.path));
+                if let Some(meant) = meant.filter(|it| !it.is_empty()) {
+                    all = all | self.listed(&meant);
+                }
+            }
         }
-        let without_prefix =
-            path.strip_prefix(prefix).filter(|it| it.starts_with('/')).unwrap_or(&path);
-        self.listed(&path) | self.listed(without_prefix) | self.listed(&format!("{prefix}{path}"))
+        // A guess must not turn masking off.
+        Withheld { keeps_secrets: exact.keeps_secrets, ..all }
     }
 
     fn listed(&self, path: &str) -> Withheld {

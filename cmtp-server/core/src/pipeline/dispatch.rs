@@ -91,6 +91,7 @@ impl<'a> Exchange<'a, '_> {
             call: &self.call(targets, route.timeout),
             secrets: self.secrets,
             door_user: targets.user().map(User::id),
+            groups: targets.user().map(User::groups).or(admitted.policy_caller.own_groups()),
             user_decision: targets.decision.as_deref(),
             policies: admitted.policy_caller.policies.policies(),
             login_user: admitted.policy_caller.user(),

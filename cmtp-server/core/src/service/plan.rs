@@ -3,6 +3,7 @@
 
 mod sequenced;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,6 +105,8 @@ pub struct PlanRequest<'a> {
     pub secrets: &'a Secrets,
     /// The id of a shared door's user.
     pub door_user: Option<&'a str>,
+    /// The groups of that user, or else of the caller. [MSH-11] Those that a peer vouches for do not count.
+    pub(crate) groups: Option<&'a BTreeSet<String>>,
     /// The decision of `policies` on that user.
     pub user_decision: Option<&'a Decision>,
     pub policies: &'a Policies,

@@ -2,7 +2,18 @@
 
 use cmtp_codec::{Field, Layer};
 use cmtp_server_store::refusal::Refusal;
-use cmtp_spec::FieldClass;
+use cmtp_spec::{FieldClass, binding};
+
+/// Returns the request's query, if it is valid.
+pub fn query(origin: &Layer) -> Result<Option<&str>, Refusal> {
+    let query = literal(origin, binding::HTTP_QUERY)?;
+    if !query.unwrap_or_default().bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+        return Err(bad(
+            "http-query must be printable ASCII without a space or #; percent-encode other characters",
+        ));
+    }
+    Ok(query)
+}
 
 /// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
 /// class (public or private).

@@ -2,7 +2,7 @@
 
 use cmtp_codec::{Fqmn, Layer, Pattern};
 use cmtp_server_core::config::{HttpRoute, is_read};
-use cmtp_server_core::upstream::fields::{bad, literal};
+use cmtp_server_core::upstream::fields::{bad, literal, query};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Status, binding, remedies};
 use hyper::{Method, Uri};
@@ -42,12 +42,7 @@ impl RequestLine {
         if origin.number(FieldIndex::IF_STATE_VERSION).is_some_and(|version| version != 0) {
             return Err(bad("this service speaks HTTP and has no state-version; use if-match"));
         }
-        let query = literal(origin, binding::HTTP_QUERY)?;
-        if !query.unwrap_or_default().bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
-            return Err(bad(
-                "http-query must be printable ASCII without a space or #; percent-encode other characters",
-            ));
-        }
+        let query = query(origin)?;
         let uri = query.map_or_else(|| path.parse(), |query| format!("{path}?{query}").parse());
         let uri = uri
             .map_err(|error| bad(format!("the path and query do not form a valid URL: {error}")))?;

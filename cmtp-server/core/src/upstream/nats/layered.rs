@@ -42,7 +42,7 @@ impl Layered {
         let keys = bus.keys.of_route(route, node);
         let cancel_subject = bus.keys.cancel_subject().into();
         Self {
-            requester: Requester::new(bus, route),
+            requester: Requester::new(bus, route, None),
             keys,
             scheme: route.bus_auth,
             cancel_subject,

@@ -9,15 +9,17 @@ mod responders;
 use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
-use cmtp_codec::http::Headers;
+use cmtp_codec::http::{ApiName, Headers};
 use cmtp_server_store::refusal::{Refusal, headers_too_large};
 use cmtp_spec::{BusAuth, Status};
 use hyper::header::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
+use self::caller::groups_header;
 use crate::config::{
-    ApiSettings, Config, Destination, NamedSubjects, RouteConfig, api_of, nats_subject,
+    Config, Destination, NamedSubjects, NatsPrefix, RouteConfig, nats_prefixes, nats_subject,
 };
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
@@ -36,14 +38,16 @@ use crate::upstream::nats::link::Outgoing;
 use crate::upstream::nats::plain::api::NatsApi;
 use crate::upstream::nats::plain::error::ReplyError;
 use crate::upstream::nats::plain::headers::NatsHeaders;
+use crate::upstream::nats::plain::responders::Responders;
 use crate::upstream::nats::requester::Requester;
 use crate::upstream::service_error::ErrorResponse;
 use crate::upstream::trace::name_span;
 
 /// The handler of a route to a plain service.
 pub struct Plain {
-    requester: Requester,
-    /// The subject that a target route names, or the prefix of an API's subjects.
+    /// One for each prefix of an API, in the same order. A target route has one.
+    upstreams: Vec<Upstream>,
+    /// The subject that a target route names.
     subject: Option<String>,
     /// Set for an API route.
     api: Option<NatsApi>,
@@ -52,13 +56,23 @@ pub struct Plain {
     headers: NatsHeaders,
     /// Whether the node signs the caller headers.
     signs: bool,
+    /// [NAT-53] Whether the route lists `cmtp-groups`.
+    passes_groups: bool,
     refusals_have_no_effect: bool,
     body_max: u64,
+}
+
+/// The service behind one prefix, or behind a target route. One that works must not hide one that fails.
+struct Upstream {
+    requester: Requester,
+    /// Only an API tracks them.
+    responders: Mutex<Responders>,
 }
 
 /// A caller's request, checked but not yet published.
 struct NatsRequest<'a> {
     service: &'a Plain,
+    upstream: &'a Upstream,
     subject: String,
     headers: HeaderMap,
     payload: Bytes,
@@ -72,34 +86,52 @@ struct NatsRequest<'a> {
 
 impl Plain {
     pub fn new(bus: &Bus, route: &RouteConfig, config: &Config, skipped: &SkippedValues) -> Self {
+        let upstream = |prefix| Upstream {
+            requester: Requester::new(bus, route, prefix),
+            responders: Mutex::default(),
+        };
+        let upstreams = match nats_prefixes(route) {
+            [] => vec![upstream(None)],
+            all => all.iter().map(|it| upstream(Some(it.subject.as_str()))).collect(),
+        };
+        let is_groups = |name: &String| name.eq_ignore_ascii_case(cmtp_spec::headers::GROUPS);
         Self {
-            requester: Requester::new(bus, route),
+            upstreams,
             subject: nats_subject(route).map(str::to_owned),
-            api: api_of(route)
-                .zip(nats_subject(route))
-                .map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
+            api: NatsApi::of(route, skipped),
             of_others: config.subjects_of_others(route),
             headers: NatsHeaders::new(route),
             signs: route.signs,
+            passes_groups: route.headers.iter().any(is_groups),
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
             body_max: config.body_max,
         }
     }
 
-    /// Returns the route's API if its service is missing.
-    pub fn failing_api(&self) -> Option<&ApiSettings> {
-        self.api.as_ref().filter(|it| it.responders.lock().are_missing()).map(|it| &it.api.settings)
+    /// Returns a warning for each prefix of an API whose service is missing.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let missing = self.prefixes().filter(|(.., it)| it.responders.lock().are_missing());
+        missing.map(|(api, NatsPrefix { path, .. }, _)| {
+            let at = if path.is_empty() { "" } else { " at " };
+            format!("no upstream of the API {api} responds{at}{path}")
+        })
     }
 
-    /// Takes over what is known about the responders, if `old` is the same API before a reload.
+    /// Takes over what is known about the responders of each prefix that `old` had before a reload.
     pub fn inherit(&self, old: &Self) {
-        if let (Some(new), Some(before)) = (&self.api, &old.api)
-            && new.api.settings.name == before.api.settings.name
-            && self.subject == old.subject
-        {
-            let known = before.responders.lock().clone();
-            *new.responders.lock() = known;
+        for (api, prefix, new) in self.prefixes() {
+            if let Some((.., before)) = old.prefixes().find(|it| it.0 == api && it.1 == prefix) {
+                let known = before.responders.lock().clone();
+                *new.responders.lock() = known;
+            }
         }
+    }
+
+    fn prefixes(&self) -> impl Iterator<Item = (&ApiName, &NatsPrefix, &Upstream)> {
+        self.api.iter().flat_map(move |nats| {
+            let all = nats.prefixes.iter().zip(&self.upstreams);
+            all.map(move |(prefix, upstream)| (&nats.api.settings.name, prefix, upstream))
+        })
     }
 }
 
@@ -110,20 +142,23 @@ impl Planner for Plain {
         let payload = payload_of(request.call)?;
         let mut headers = self.headers.request(origin, request.secrets)?;
         let mut needs = Needs::default();
-        let (subject, handling) = match &self.api {
+        let mut further = Vec::new();
+        let (upstream, subject, handling) = match &self.api {
             Some(nats) => {
                 let mapped =
                     nats.map(&Head { target, origin, length: payload.len() as u64 }, &headers)?;
                 nats.api.add_headers(&mut headers, request, client_address(request)?)?;
                 needs.readings = Some(mapped.readings);
-                (mapped.subject, mapped.handling)
+                further = mapped.further;
+                (&self.upstreams[mapped.prefix], mapped.subject, mapped.handling)
             }
             None => {
                 reject_url_fields(origin)?;
                 let subject = subject_of(self.subject.as_deref(), target)?;
                 let dispatch = Some((subject.clone(), BusAuth::PLAIN));
                 let has_secret_fields = self.headers.has_secret_fields(origin);
-                (subject, Handling { dispatch, has_secret_fields, ..Handling::default() })
+                let handling = Handling { dispatch, has_secret_fields, ..Handling::default() };
+                (&self.upstreams[0], subject, handling)
             }
         };
         // [NAT-42] A caller could otherwise evade the other route's policies and withheld paths.
@@ -131,15 +166,19 @@ impl Planner for Plain {
             let detail = format!("the subject {subject} belongs to another route; call that route");
             return Err(Refusal::not_found(detail).without_effect());
         }
+        if self.passes_groups {
+            further.push((cmtp_spec::headers::GROUPS, groups_header(request.groups)));
+        }
         let work = NatsRequest {
             service: self,
+            upstream,
             subject,
             replaced: self.headers.remove_unlisted(&mut headers)?,
             headers,
             payload,
             door_user: request.door_user.map(str::to_owned),
             is_of_listener: request.is_in_node,
-            further: Vec::new(),
+            further,
         };
         Ok(Plan { needs, ..Plan::new(work, handling) })
     }
@@ -173,23 +212,23 @@ impl Work for NatsRequest<'_> {
 impl NatsRequest<'_> {
     /// Publishes the request, and waits for its reply.
     async fn publish(&self, call: &Call<'_>) -> Result<Message, Refusal> {
-        let Self { service, subject, .. } = self;
+        let Self { service, upstream, subject, .. } = self;
         let is_write = call.target.is_write();
         let deadline = Instant::now() + call.time_left;
-        let mut result = service.requester.request(self.outgoing(call)?, deadline).await;
+        let mut result = upstream.requester.request(self.outgoing(call)?, deadline).await;
         // [NAT-27] A read is sent once more. If NATS is down, the loss remains the cause.
         if !is_write && matches!(result, Err(RequestFailure::ConnectionLost)) {
             let time_left = deadline.saturating_duration_since(Instant::now());
             let request = self.outgoing(&Call { time_left, ..*call })?;
-            match Box::pin(service.requester.request(request, deadline)).await {
+            match Box::pin(upstream.requester.request(request, deadline)).await {
                 Err(RequestFailure::Down | RequestFailure::Stalled) => {}
                 second => result = second,
             }
         }
         match (&service.api, &result) {
-            (Some(nats), Ok(_)) => nats.responders.lock().found(subject),
-            (Some(nats), Err(RequestFailure::NoResponders)) => {
-                nats.responders.lock().missed(subject)
+            (Some(_), Ok(_)) => upstream.responders.lock().found(subject),
+            (Some(_), Err(RequestFailure::NoResponders)) => {
+                upstream.responders.lock().missed(subject)
             }
             _ => {}
         }
@@ -203,7 +242,7 @@ impl NatsRequest<'_> {
         for (name, value) in &self.further {
             headers.insert(*name, value.as_str());
         }
-        let signer = service.requester.bus.keys.signer();
+        let signer = self.upstream.requester.bus.keys.signer();
         // [NAT-23] [NAT-24]
         CallerHeaders::new(signer.keys.public(), call).insert_into(
             &mut headers,

@@ -22,7 +22,7 @@ use crate::upstream::nats::link::{Outgoing, SentRequest};
 use crate::upstream::nats::replies::Received;
 use crate::upstream::nats::troubles::TroubleKind;
 
-/// Sends the requests of one route.
+/// Sends the requests of one route, or of one prefix of an API.
 pub(super) struct Requester {
     pub(super) bus: Bus,
     subjects: Arc<Subjects>,
@@ -57,15 +57,15 @@ enum Author {
 }
 
 impl Requester {
-    pub(super) fn new(bus: &Bus, route: &RouteConfig) -> Self {
+    pub(super) fn new(bus: &Bus, route: &RouteConfig, prefix: Option<&str>) -> Self {
         let is_layered = !route.actors.is_empty();
         if is_layered {
             bus.links.endpoint.require_keys();
         }
-        let name = match nats_subject(route) {
-            Some(prefix) if route.api().is_some() => format!("{prefix}.>"),
-            Some(subject) => subject.to_owned(),
-            None => route.target.to_string(),
+        let name = match (prefix, nats_subject(route)) {
+            (Some(prefix), _) => format!("{prefix}.>"),
+            (None, Some(subject)) => subject.to_owned(),
+            (None, None) => route.target.to_string(),
         };
         Self {
             bus: bus.clone(),

@@ -5,69 +5,85 @@ use std::borrow::Cow;
 use cmtp_codec::{Fqmn, Layer, check_subject};
 use cmtp_policy::Readings;
 use cmtp_server_store::refusal::Refusal;
-use cmtp_spec::{BusAuth, FieldIndex, Status, binding, remedies};
+use cmtp_spec::{BusAuth, FieldIndex, Status, binding, headers, remedies};
 use hyper::header::HeaderMap;
-use parking_lot::Mutex;
 
-use crate::config::{ApiSettings, NatsRoute};
+use crate::config::{
+    ApiSettings, Destination, NatsPrefix, NatsRoute, RouteConfig, api_of, nats_prefixes,
+};
 use crate::service::plan::{Handling, Head};
 use crate::upstream::api::{Api, SkippedValues};
-use crate::upstream::fields::{bad, literal};
-use crate::upstream::nats::plain::responders::Responders;
+use crate::upstream::fields::{bad, literal, query};
 
 /// An API whose service is on NATS.
 pub(super) struct NatsApi {
     pub(super) api: Api,
-    prefix: String,
-    pub(super) responders: Mutex<Responders>,
+    pub(super) prefixes: Vec<NatsPrefix>,
+    methods: Option<Vec<String>>,
 }
 
 /// A request in NATS terms, and the targets that it needs.
 pub(super) struct Mapped {
+    /// The index of the subject's prefix.
+    pub(super) prefix: usize,
     pub(super) subject: String,
+    /// [NAT-50] The headers with the method and the query.
+    pub(super) further: Vec<(&'static str, String)>,
     pub(super) handling: Handling,
     pub(super) readings: Readings,
 }
 
 impl NatsApi {
-    pub(super) fn new(settings: &ApiSettings, prefix: &str, skipped: &SkippedValues) -> Self {
-        Self {
-            api: Api::new(settings, skipped),
-            prefix: prefix.to_owned(),
-            responders: Mutex::default(),
-        }
+    /// Returns `None` for a target route.
+    pub(super) fn of(route: &RouteConfig, skipped: &SkippedValues) -> Option<Self> {
+        let Destination::PlainNats(nats) = route.service() else { return None };
+        Some(Self {
+            api: Api::new(api_of(route)?, skipped),
+            prefixes: nats_prefixes(route).to_vec(),
+            methods: nats.methods.clone(),
+        })
     }
 
     /// Maps a request, or rejects it if any part can't be passed on.
     pub(super) fn map(
         &self,
         &Head { target, origin, length }: &Head<'_>,
-        headers: &HeaderMap,
+        sent: &HeaderMap,
     ) -> Result<Mapped, Refusal> {
         let ApiSettings { name, reads, .. } = &self.api.settings;
         let path = path_of(target, origin)?;
-        let checked = self.api.check(target, origin, &path, headers)?;
-        // [NAT-31] A node MUST reject a query, and a state version.
-        if literal(origin, binding::HTTP_QUERY)?.is_some() {
-            return Err(bad("this API is on NATS and takes no query; send the values in the body"));
-        }
+        let checked = self.api.check(target, origin, &path, sent)?;
+        let query = query(origin)?.filter(|it| !it.is_empty());
+        // [NAT-31] A node MUST reject a state version.
         if origin.number(FieldIndex::IF_STATE_VERSION).is_some_and(|version| version != 0) {
             return Err(bad("this API has no state-version; use if-match"));
         }
-        let subject = format!("{}{}", self.prefix, path.trim_end_matches('/').replace('/', "."));
+        let mut prefixes = self.prefixes.iter().enumerate();
+        // [NAT-51] The error lists no paths, because the caller may have a permit for only some.
+        let Some((prefix, subject)) =
+            prefixes.find_map(|(at, it)| Some((at, it.subject_of(&path)?)))
+        else {
+            let detail = format!("the API {name} has no service at this path");
+            return Err(Refusal::not_found(detail).without_effect());
+        };
         // Only its length can be invalid.
         check_subject(&subject).map_err(|error| {
             Refusal::new(Status::TARGET_TOO_LONG, error.to_string()).without_effect()
         })?;
-        let method = method_of(target, origin, checked.path.is_listed_read(reads))?;
+        let listed = self.methods.as_deref();
+        let method = method_of(target, origin, listed, checked.path.is_listed_read(reads))?;
         self.api.check_length(length)?;
+        let mut further = Vec::new();
+        further.extend(listed.map(|_| (headers::METHOD, method.to_owned())));
+        further.extend(query.map(|it| (headers::QUERY, it.to_owned())));
         let handling = Handling {
             // [NAT-34]
             dispatch: Some((format!("{} {method} {path}", name.below()), BusAuth::PLAIN)),
             nats_subject: Some(subject.clone()),
             ..self.api.handling(target.is_write(), method == "GET")
         };
-        Ok(Mapped { subject, handling, readings: self.api.readings(target, origin, &checked)? })
+        let readings = self.api.readings(target, origin, &checked)?;
+        Ok(Mapped { prefix, subject, further, handling, readings })
     }
 }
 
@@ -99,6 +115,7 @@ fn path_of(target: &Fqmn, origin: &Layer) -> Result<String, Refusal> {
 fn method_of<'a>(
     target: &Fqmn,
     origin: &'a Layer,
+    listed: Option<&[String]>,
     is_listed_read: bool,
 ) -> Result<&'a str, Refusal> {
     let is_write = target.is_write();
@@ -106,9 +123,20 @@ fn method_of<'a>(
     let method = literal(origin, binding::HTTP_METHOD)?.unwrap_or(default);
     let reject =
         |detail: String| Refusal::new(Status::WRITE_FORM_REQUIRED, detail).without_effect();
-    if method != "POST" && method != default {
-        let detail =
-            format!("this API is on NATS and accepts only POST, or GET for a read, not {method:?}");
+    let fits = method == "POST" || (method == "GET") != is_write;
+    let wrong_method = match listed {
+        // [NAT-52]
+        Some(all) if !all.iter().any(|it| it == method) => {
+            Some(format!("this API accepts only {}, not {method:?}", all.join(", ")))
+        }
+        Some(_) if !fits && is_write => Some("GET is a read; call the 0xS form".to_owned()),
+        Some(_) if !fits => Some(format!("{method} is a write; call the 0xSW form")),
+        None if method != "POST" && method != default => Some(format!(
+            "this API is on NATS and accepts only POST, or GET for a read, not {method:?}; its route lists no `methods`"
+        )),
+        _ => None,
+    };
+    if let Some(detail) = wrong_method {
         return Err(reject(detail).with_remedy(remedies::FIX_REQUEST));
     }
     if !is_write && !is_listed_read {

@@ -1,6 +1,6 @@
 //! Caller headers for plain services, and the signature that proves they come from the node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_nats::header::{HeaderMap, HeaderName, HeaderValue, IntoHeaderValue};
@@ -51,6 +51,19 @@ impl CallerHeaders<'_> {
     }
 }
 
+/// [NAT-53] Returns the value of `cmtp-groups`. Some versions of nats-py discard all headers if one is not ASCII.
+pub(super) fn groups_header(groups: Option<&BTreeSet<String>>) -> String {
+    let json = serde_json::Value::from_iter(groups.into_iter().flatten().cloned()).to_string();
+    let mut text = String::with_capacity(json.len());
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ b' '..=b'~') => text.push(char::from(byte)),
+            _ => text.push_str(&format!("\\u{unit:04x}")),
+        }
+    }
+    text
+}
+
 /// Builds the text to sign. Clients trim the values that they receive.
 fn signed_text(subject: &str, headers: &HeaderMap, payload: &[u8]) -> String {
     let digest = HEXLOWER.encode(&Digest::of(payload).0);
@@ -86,6 +99,16 @@ mod tests {
             }
         }
         assert!(count >= 5, "{count}");
+    }
+
+    #[test]
+    fn groups_are_one_line_of_ascii() {
+        // [NAT-53]
+        assert_eq!(groups_header(None), "[]");
+        let groups = BTreeSet::from(["a b", "\"\\\r\n\x7f", "bücher", "🐈"].map(str::to_owned));
+        let text = groups_header(Some(&groups));
+        assert!(text.bytes().all(|it| (b' '..=b'~').contains(&it)), "{text}");
+        assert_eq!(serde_json::from_str::<BTreeSet<String>>(&text).unwrap(), groups);
     }
 
     fn check(test: &Value) {

@@ -9,7 +9,7 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::binding;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 
-use crate::config::{RouteConfig, api_of, is_passable};
+use crate::config::{RouteConfig, api_of};
 use crate::service::is_for_service;
 use crate::upstream::fields::bad;
 use crate::upstream::headers::{HeaderFilter, replaced_field};
@@ -30,7 +30,6 @@ impl NatsHeaders {
     pub(super) fn new(route: &RouteConfig) -> Self {
         let api = api_of(route);
         let mut names = route.lower_case_headers();
-        names.retain(|name| is_passable(name));
         names.sort();
         names.dedup();
         let (filter, verbatim) = match api {

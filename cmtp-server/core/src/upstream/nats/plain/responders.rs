@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-/// The subjects of an API that have had responders.
+/// The subjects below a prefix that have had responders.
 ///
 /// NATS reports a mistyped subject in the same way as a service that is down, so only earlier replies tell
 /// the two apart.
