@@ -28,6 +28,7 @@ mod events;
 mod examples;
 mod fleet_commands;
 mod go_audit;
+mod go_sdk;
 mod groups;
 mod grpc;
 mod guards;
