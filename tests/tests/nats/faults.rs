@@ -50,7 +50,7 @@ enum Fault {
 
 /// What a caller has learned about its write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Told {
+pub(super) enum Told {
     Success(String),
     NoEffect,
     Unknown,
@@ -187,10 +187,14 @@ async fn run(seed: u64) {
     check(&node, &[], 0);
 }
 
-/// Writes with the library's default retries.
 async fn over_quic(channel: &Channel, path: &str, body: String) -> Told {
     let target = Fqmn::parse(&format!("0xSW:shop:{}", path.replace('/', ":"))).unwrap();
-    match channel.call(Request::new(target).body(body).valid_for(3 * TIMEOUT)).await {
+    told_over_quic(channel, Request::new(target).body(body).valid_for(3 * TIMEOUT)).await
+}
+
+/// Writes with the library's default retries.
+pub(super) async fn told_over_quic(channel: &Channel, request: Request) -> Told {
+    match channel.call(request).await {
         Ok(response) if response.is_success() => {
             Told::Success(String::from_utf8_lossy(&response.body().unwrap()).into_owned())
         }
@@ -201,7 +205,7 @@ async fn over_quic(channel: &Channel, path: &str, body: String) -> Told {
 }
 
 /// Writes as common SDKs do: two retries after 408, 409, 429 and 500 up, unless a header forbids them.
-async fn over_http(port: u16, key: &str, path: &str, body: String) -> Told {
+pub(super) async fn over_http(port: u16, key: &str, path: &str, body: String) -> Told {
     for _ in 0..3 {
         let call = Call::new(&format!("POST /{path}")).body(body.clone());
         let call = call.header("authorization", &format!("Bearer {key}"));
