@@ -137,6 +137,14 @@ call_cost() {
         --nats "$CMTP_VENV/bin/nats-server" --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${CMTP_SPANS:+--spans}
 }
 
+named_suite inner-speed "the time of an order with two inner calls, compared with one that makes direct NATS requests"
+inner_speed() {
+    tests/install python
+    cargo build --release --workspace --locked --bins
+    "$CMTP_VENV/bin/python" -B tests/bench/inner_calls.py "$CARGO_TARGET_DIR/release" --nats "$CMTP_VENV/bin/nats-server" \
+        ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
+}
+
 named_suite console-speed "the console's lists and searches on a million calls"
 console_speed() {
     tests/install system
