@@ -72,6 +72,7 @@ cargo_default() {
 }
 
 # Runs `go` for programs that take longer to optimize than to run. With equal flags, they share one standard library.
+export CMTP_GOFLAGS="${GOFLAGS:-} '-gcflags=all=-N -l -dwarf=false' -ldflags=-s"
 quick_go() {
-    CGO_ENABLED=0 GOGC=400 GOFLAGS="${GOFLAGS:-} '-gcflags=all=-N -l -dwarf=false' -ldflags=-s" go "$@"
+    CGO_ENABLED=0 GOGC=400 GOFLAGS=$CMTP_GOFLAGS go "$@"
 }

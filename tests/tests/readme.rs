@@ -47,6 +47,7 @@ pages! {
     guides_names: "docs/guides/names.md",
     guides_nats_routes: "docs/guides/nats-routes.md",
     guides_nats_services: "docs/guides/nats-services.md",
+    guides_nats_system: "docs/guides/nats-system.md",
     guides_own_credentials: "docs/guides/own-credentials.md",
     guides_plans: "docs/guides/plans.md",
     guides_proofs: "docs/guides/proofs.md",
@@ -101,6 +102,19 @@ fn no_console_block_has_a_fixed_entry_number() {
 #[test]
 fn every_other_block_is_tested() {
     stdout_of(Command::new(root().join("tests/pages/run")).arg("test_inventory"));
+}
+
+#[test]
+fn guide_to_several_services_quotes_its_example() {
+    let unindented = |text: &str| Vec::from_iter(text.lines().map(str::trim)).join("\n");
+    let example = files(&root().join("cmtp-server/examples/system"), &["conf", "go", "py", "toml"]);
+    let example: String = example.iter().map(|it| fs::read_to_string(it).unwrap()).collect();
+    let page = fs::read_to_string(root().join("docs/guides/nats-system.md")).unwrap();
+    for block in page.split("```").skip(1).step_by(2) {
+        let (language, code) = block.split_once('\n').unwrap();
+        let is_quoted = unindented(&example).contains(&unindented(code));
+        assert!(language == "console" || is_quoted, "the example lacks:\n{code}");
+    }
 }
 
 /// Defines a test for each page whose other blocks need only what this suite installs.
@@ -260,9 +274,9 @@ fn log_of(command: &str) -> Option<&str> {
 /// Shell prelude that emulates an interactive user.
 ///
 /// The repository's own commands run from its root, as in the README. The tests' virtual
-/// environment, which has everything installed, replaces the one that a user creates. The prelude
-/// waits for background processes to be ready and stops them at the end, which frees the ports for
-/// the next page.
+/// environment and npm packages, which have everything installed, replace those that a user creates.
+/// The prelude waits for background processes to be ready and stops them at the end, which frees the
+/// ports for the next page.
 const SHELL: &str = r#"
 PATH=$BIN:$PATH
 trap 'trap "" TERM; kill 0; wait' EXIT
@@ -277,6 +291,9 @@ cargo() (
 python3() {
     if [ "$1 $2" = '-m venv' ]; then ln -s "$CMTP_VENV" "$3"; else command python3 "$@"; fi
 }
+npm() { ln -s "$NODE_PATH" "${@: -2:1}"; }
+# With these flags, it reuses what tests/install has compiled.
+go() { CGO_ENABLED=0 GOFLAGS=$CMTP_GOFLAGS command go "$@"; }
 ready() {
     # Cargo may have to build it first.
     timeout 600 grep -qm1 -E 'listens on|is ready$' <(exec tail -n +1 -F "$1" 2>/dev/null)
@@ -286,11 +303,12 @@ ready() {
 }
 "#;
 
-/// Returns variables that locate the compiler, because these commands have their own HOME.
+/// Returns variables that locate the compilers, because these commands have their own HOME.
 fn toolchain() -> Vec<(&'static str, String)> {
     let home = std::env::var("HOME").unwrap();
     let or = |name: &str, folder: &str| std::env::var(name).unwrap_or(format!("{home}/{folder}"));
-    vec![("CARGO_HOME", or("CARGO_HOME", ".cargo")), ("RUSTUP_HOME", or("RUSTUP_HOME", ".rustup"))]
+    let folders = [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup"), ("GOPATH", "go")];
+    folders.map(|(name, folder)| (name, or(name, folder))).into()
 }
 
 /// Returns whether `said` matches `expected`. `…` matches anything, including line breaks. An empty
