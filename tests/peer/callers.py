@@ -22,7 +22,7 @@ def result(signed, request):
         caller = signed.verify(request["subject"], request["headers"], bytes.fromhex(request["payload"]))
     except cmtp.VerificationError as error:
         return {"error": str(error)}
-    fields = {name.replace("_", "-"): value for name, value in dataclasses.asdict(caller).items() if value is not None}
+    fields = {name.rstrip("_").replace("_", "-"): value for name, value in dataclasses.asdict(caller).items() if value is not None}
     return fields | {"deadline": str(round(caller.deadline * 1_000_000))}
 
 

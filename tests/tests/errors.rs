@@ -909,6 +909,13 @@ fn a_configuration_loads_after_the_fix_that_its_error_advises() {
     // A wrong file, the end of its error, and the corrected file.
     let table = [
         (hosts("localhost"), "give each API a host name of its own", hosts("b.localhost")),
+        (
+            hosts("localhost"),
+            "under `paths` of one route if all are on NATS or all on HTTP, or give each API a host name of its own",
+            "bus = 'nats://127.0.0.1:1'\n[https]\n[[route]]\napi = 'a'\npublic = ['localhost']\n\
+             paths = { '/a' = 'nats:a', '/b' = 'nats:b' }"
+                .into(),
+        ),
         ("data =\u{a0}'x'".into(), "U+00A0; replace it with a plain space", "data = 'x'".into()),
         (
             "\n\u{2003}threads = 1".into(),

@@ -84,7 +84,7 @@ fn example(language: &str, server: &NatsServer, node: &Node) -> String {
 
 #[test]
 fn packages_agree_with_the_vectors() {
-    // [NAT-23] [NAT-24] cmtp-spec/vectors/caller.json
+    // [NAT-23] [NAT-24] [NAT-50] cmtp-spec/vectors/caller.json
     let file = fs::read(root().join("cmtp-spec/vectors/caller.json")).unwrap();
     let file: Value = serde_json::from_slice(&file).unwrap();
     let mut groups = file["testGroups"].as_array().unwrap().iter();
@@ -100,6 +100,15 @@ fn packages_agree_with_the_vectors() {
             for name in ["user", "peer", "target", "action", "message-id", "deadline"] {
                 assert_eq!(result[name], test["headers"][format!("cmtp-{name}")], "{test}");
             }
+            let further = |name: &str| test["further"][format!("cmtp-{name}")].as_str();
+            for name in ["for", "method"] {
+                assert_eq!(result[name].as_str(), further(name), "{test}");
+            }
+            for name in ["query", "via"] {
+                assert_eq!(result[name], further(name).unwrap_or_default(), "{test}");
+            }
+            let groups = further("groups").map(|it| serde_json::from_str::<Value>(it).unwrap());
+            assert_eq!(result.get("groups"), groups.as_ref(), "{test}");
         }
     }
 }

@@ -45,4 +45,14 @@ export interface Caller {
   messageId: string;
   /** The time at which the request expires, as `Date.now()` counts it. */
   deadline: number;
+  /** The text after `?` in the URL, still percent-encoded. */
+  query: string;
+  /** The HTTP method, if the route has `methods`. */
+  method: string | undefined;
+  /** The caller's groups, if the route lists `cmtp-groups` under `headers`. */
+  groups: string[] | undefined;
+  /** In an inner call, the user or DID that made the outermost call. */
+  for: string | undefined;
+  /** The text to put before the subject of an inner call. It is secret, and empty unless the route has `calls`. */
+  via: string;
 }

@@ -45,6 +45,12 @@ export function requireCaller({ node } = { node: "" }) {
       action: value("action") === "read" ? "read" : "write",
       messageId: value("message-id"),
       deadline: deadline / 1000,
+      // [NAT-50]
+      query: value("query"),
+      method: value("method") || undefined,
+      groups: value("groups") ? JSON.parse(value("groups")) : undefined,
+      for: value("for") || undefined,
+      via: value("via"),
     };
   }
 

@@ -2,11 +2,12 @@
 
 import base64
 import hashlib
+import json
 import re
 import struct
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from ._errors import VerificationError
@@ -33,6 +34,16 @@ class Caller:
     """The request's ID, in hexadecimal."""
     deadline: float
     """The time at which the request expires, as `time.time()` counts it."""
+    query: str = ""
+    """The text after `?` in the URL, still percent-encoded."""
+    method: str | None = None
+    """The HTTP method, if the route has `methods`."""
+    groups: tuple[str, ...] | None = None
+    """The caller's groups, if the route lists `cmtp-groups` under `headers`."""
+    for_: str | None = None
+    """In an inner call, the user or DID that made the outermost call."""
+    via: str = field(default="", repr=False)
+    """The text to put before the subject of an inner call. It is secret, and empty unless the route has `calls`."""
 
 
 class _Request(Protocol):
@@ -111,6 +122,12 @@ class RequireCaller:
             action=headers["cmtp-action"],
             message_id=headers["cmtp-message-id"],
             deadline=deadline / 1_000_000,
+            # [NAT-50]
+            query=headers.get("cmtp-query", ""),
+            method=headers.get("cmtp-method"),
+            groups=tuple(json.loads(headers["cmtp-groups"])) if "cmtp-groups" in headers else None,
+            for_=headers.get("cmtp-for"),
+            via=headers.get("cmtp-via", ""),
         )
 
 

@@ -2,6 +2,7 @@
 
 mod clients;
 mod nats;
+mod prefixes;
 mod service;
 
 use std::process::Output;
@@ -38,6 +39,7 @@ impl Shop {
     fn start(server: &NatsServer, service: Service, route: &str) -> Self {
         let config = CONFIG
             .replace("UPSTREAM", &service.to)
+            .replace("to = \"\"\n", "")
             .replace("[https]", &format!("{route}\n[https]"));
         let collector = Collector::start();
         let public = Public::observed(

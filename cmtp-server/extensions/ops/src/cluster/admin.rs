@@ -13,7 +13,7 @@ use cmtp_server_core::config::{
 use cmtp_server_node::NodeError;
 use cmtp_server_node::epoch::SharedSettings;
 use cmtp_server_node::replica::Digests;
-use cmtp_server_store::cluster::{ClusterStatus, MemberStatus, MembershipError, Peer};
+use cmtp_server_store::cluster::{ClusterStatus, LEVEL, MemberStatus, MembershipError, Peer};
 use cmtp_server_store::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
 use futures::future::join_all;
 use serde::Serialize;
@@ -188,11 +188,10 @@ impl Admin {
     /// the members that could not be asked. Fails if that might undo a change from another machine.
     pub async fn apply(&self, plan: Plan) -> Result<Vec<u64>, ClusterError> {
         let Plan { current, new, baseline, outdated, own } = plan;
-        self.status()
-            .await?
-            .check_level()
-            .map_err(io::Error::other)
-            .map_err(ClusterError::Request)?;
+        let status = self.status().await?;
+        status.check_level().map_err(io::Error::other).map_err(ClusterError::Request)?;
+        // [CLU-31] A member with an earlier release cannot load the route settings of this one.
+        let needs_all = status.level < LEVEL && new.config != current.config;
         // [CLU-50]
         if let Some(part) = outdated {
             return Err(ClusterError::Outdated(part));
@@ -200,7 +199,14 @@ impl Admin {
         let mut unasked = Vec::new();
         for (id, result) in self.ask_all::<()>(&Control::CheckSettings(new.clone())).await? {
             match result {
-                Err(error) if error.kind() == io::ErrorKind::NotConnected => unasked.push(id),
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => {
+                    if needs_all {
+                        return Err(ClusterError::Request(io::Error::other(format!(
+                            "member {id} does not respond, and may run an earlier release that cannot use this configuration; start it, or remove it"
+                        ))));
+                    }
+                    unasked.push(id);
+                }
                 checked => checked.map_err(|source| ClusterError::Rejected { id, source })?,
             }
         }

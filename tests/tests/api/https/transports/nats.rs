@@ -51,11 +51,11 @@ fn each_segment_is_one_token_of_the_subject() {
     }
     for path in [
         "/*", "/a/%3E", "/a.b", "/a%2Eb", "/a%2Fb", "/a%20b", "/a//b", "/a/", "/%61", "/a;b",
-        "/$SYS", "/a?b=1",
+        "/$SYS",
     ] {
         shop.rejects(&shop.post(path, ""), 400);
     }
-    for element in ["%2A", ">", "a.b", "a%20b", "a/b", "~", "é", "a?b=1"] {
+    for element in ["%2A", ">", "a.b", "a%20b", "a/b", "~", "é"] {
         assert_has(
             &shop.call(&format!("0xSW:shop:{element}"), &["-d", "x"]).err(),
             &["400 bad-request"],
@@ -515,7 +515,7 @@ fn an_invalid_route_is_rejected_by_name() {
         ("nats://127.0.0.1:4222", "", "--bus"),
         ("nats:shop", "mcp = '/mcp'", "mcp is for an HTTP service"),
         ("nats:shop", "external = true", "external is for an HTTP service"),
-        ("nats:shop", "methods = ['POST']", "methods is for an HTTP service"),
+        ("nats:shop", "methods = ['HEAD']", "can accept GET, POST"),
         ("nats:shop", "actors = []", "a layered service needs"),
         ("nats:shop", "headers = ['Nats-Msg-Id']", "never forwarded"),
         ("nats:shop", "withhold-request = ['/users.login']", "paths without the prefix"),
