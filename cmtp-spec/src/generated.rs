@@ -303,7 +303,7 @@ crate::registry! {
         UNAVAILABLE = 0x01f7, "unavailable", "No service is responding, or the node is at capacity.";
         DEADLINE_EXCEEDED = 0x01f8, "deadline-exceeded", "The service did not respond in time.";
         STORAGE_FULL = 0x01fb, "storage-full", "The node has no disk space to journal the request.";
-        LOOP_DETECTED = 0x01fc, "loop-detected", "A name or a node was reached twice.";
+        LOOP_DETECTED = 0x01fc, "loop-detected", "A name or a node was reached twice, or inner calls are nested too deeply.";
         IDENTITY_REQUIRED = 0x01ff, "identity-required", "The request has no token; create or restore an identity and open a session.";
     }
 }
@@ -1378,6 +1378,10 @@ pub mod binding {
     pub const FOR_FIELD: &str = "cmtp-for";
     /// Literal public field of a parent's serve layer or last segment: its inner calls.
     pub const CALLS_FIELD: &str = "cmtp-calls";
+    /// Start of the subject of an inner call.
+    pub const CALL_SUBJECT_PREFIX: &str = "cmtp.bus.call.";
+    /// Source of the user of an inner call, whose name is that of the parent's API.
+    pub const SERVICE_SOURCE: &str = "service";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.

@@ -6,6 +6,7 @@ mod api_queries;
 mod archive;
 mod audit;
 mod bus;
+mod calls;
 mod console;
 mod error;
 mod export;
@@ -60,6 +61,7 @@ use crate::config::archive::{ArchiveTable, FleetTable};
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::bus::Bus;
+pub use crate::config::calls::{called_api, has_inner_calls};
 pub use crate::config::console::ConsoleSettings;
 pub use crate::config::error::ConfigError;
 pub use crate::config::export::ExportSettings;
@@ -474,6 +476,7 @@ impl Config {
         self.check_https()?;
         self.check_limit_rules()?;
         self.check_nats_prefixes()?;
+        calls::check(self)?;
         if self.fleet.is_some() && self.archive.is_none() {
             return Err(ConfigError::FleetArchive);
         }

@@ -27,6 +27,7 @@ pub mod live;
 mod mask;
 pub mod metrics;
 pub(crate) mod outlet;
+pub mod parents;
 pub(crate) mod receipt;
 mod record;
 mod resolve;
@@ -71,6 +72,7 @@ use crate::pipeline::handshake::HandshakeRejection;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::metrics::RequestMetrics;
 use crate::pipeline::outlet::Outlet;
+use crate::pipeline::parents::Parents;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::screen::{Denials, Screened};
 use crate::pipeline::signatures::SignatureCheck;
@@ -89,6 +91,7 @@ pub struct Pipeline {
     pub tasks: Arc<TaskCreators>,
     pub unauthenticated: Unauthenticated,
     pub traffic: Traffic,
+    pub parents: Parents,
     pub(crate) budget: Budget,
     pub limits: Limits,
     pub metrics: RequestMetrics,
@@ -191,6 +194,7 @@ impl Pipeline {
             accepted_callers: AcceptedCallers::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
+            parents: Parents::default(),
             budget: Budget::new(&limits),
             limits,
             metrics: RequestMetrics::default(),

@@ -17,6 +17,7 @@ pub mod epoch;
 pub mod erase_closed;
 mod error;
 pub mod fleet;
+mod inner_calls;
 pub mod key_history;
 pub mod keys;
 pub mod lag;
@@ -62,6 +63,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::archive::{Archiving, repair_part};
 use crate::fleet::Membership;
+use crate::inner_calls::InnerCalls;
 use crate::monitor::Monitor;
 use crate::postponed::Postponed;
 use crate::reload::Backends;
@@ -80,6 +82,7 @@ pub struct Node {
     route_services: watch::Sender<Arc<RouteServices>>,
     /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
+    inner_calls: InnerCalls,
     archiving: Option<Archiving>,
     monitor: Arc<Monitor>,
     data: PathBuf,

@@ -45,6 +45,7 @@ use crate::Node;
 use crate::archive::Archiving;
 use crate::backup;
 use crate::error::{NodeError, unless_full};
+use crate::inner_calls::InnerCalls;
 use crate::lost_entries::FailOn;
 use crate::monitor::{Counters, Monitor};
 use crate::postponed::Postponed;
@@ -262,7 +263,10 @@ impl Node {
         // A weak reference avoids a cycle, because the node owns its services.
         let watched = Arc::downgrade(&monitor);
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
+        let inner_calls = InnerCalls::default();
+        inner_calls.start_if_needed(config, &pipeline, backends.bus.as_ref());
         Ok(Self {
+            inner_calls,
             archiving: Archiving::open(config, &pipeline, &monitor)?,
             pipeline,
             changing: tokio::sync::Mutex::default(),

@@ -130,6 +130,7 @@ impl Node {
     /// Activates `live`. Its upstreams keep their addresses and their failures.
     pub(super) fn set_live(&self, Prepared { live, services }: Prepared) {
         services.inherit(&self.route_services());
+        self.inner_calls.start_if_needed(&live.config, &self.pipeline, self.backends.bus.as_ref());
         // These go first, so that a reader of the new configuration never gets the old services.
         self.route_services.send_replace(Arc::new(services));
         self.pipeline.set_live(live);

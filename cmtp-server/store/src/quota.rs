@@ -40,6 +40,8 @@ pub struct Payer {
     user: Option<String>,
     /// Whether the quota for guests applies too.
     is_guest: bool,
+    /// Whether no quota rejects its requests.
+    is_exempt: bool,
     networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
     /// The daily quota in bytes, or `u64::MAX` for the node's default.
     daily_max: AtomicU64,
@@ -54,6 +56,7 @@ impl Payer {
             address,
             user: None,
             is_guest: false,
+            is_exempt: false,
             networks: OnceLock::new(),
             daily_max: AtomicU64::new(u64::MAX),
             charged: AtomicU64::new(0),
@@ -76,6 +79,11 @@ impl Payer {
     /// Returns a payer with the same account, which counts the bytes of one request.
     pub fn for_request(&self) -> Self {
         Self { user: self.user.clone(), ..Self::new(self.address) }
+    }
+
+    /// [INR-14] Returns a payer with the same account, whose requests are counted but never rejected.
+    pub fn exempt(&self) -> Self {
+        Self { is_guest: self.is_guest, is_exempt: true, ..self.for_request() }
     }
 
     pub const fn address(&self) -> IpAddr {
@@ -111,6 +119,9 @@ impl Quota {
 
     /// Returns the error for this payer's requests if one of its networks has used up its quota.
     pub(crate) fn check(&self, payer: &Payer, now: u64) -> Option<Refusal> {
+        if payer.is_exempt {
+            return None;
+        }
         let daily_max = match payer.daily_max.load(Ordering::Relaxed) {
             u64::MAX => self.daily_max,
             own => own,

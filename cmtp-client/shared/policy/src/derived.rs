@@ -49,6 +49,14 @@ pub fn session_end(target: &str) -> String {
     )
 }
 
+/// Returns the statement that lets the service of `api` make inner calls to `target`, and below it.
+pub fn inner_calls(api: &ApiName, target: &str) -> String {
+    let source = binding::SERVICE_SOURCE;
+    format!(
+        "permit (principal == Persona::\"{source}/{api}\", action, resource in Fqmn::\"{target}\");\n"
+    )
+}
+
 /// [POL-20] Returns whether a node can have generated the file `name` with this `text`.
 pub fn is_derived(name: &str, text: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(text) else { return false };
@@ -65,6 +73,8 @@ fn is_of_listener(statement: &str) -> bool {
     let mut forms = vec![own_credentials(&api), console_owner(&api)];
     forms.extend(literals(statement).find_map(|it| it.parse().ok()).map(|did| listener(&api, did)));
     forms.extend(target.ends_with(":session").then(|| session_end(target)));
+    let service = literals(statement).next().and_then(|it| it.split_once('/')?.1.parse().ok());
+    forms.extend(service.map(|service: ApiName| inner_calls(&service, target)));
     forms.iter().any(|it| it == statement)
 }
 

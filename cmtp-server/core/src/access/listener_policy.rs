@@ -1,4 +1,5 @@
-//! [DOR-21] The policy with which the node enrols its own HTTPS listener as a door.
+//! [DOR-21] The policy with which the node enrols its own HTTPS listener as a door. Inner calls have the
+//! same key.
 //!
 //! It is journalled with the operator's policies, so auditors reach the same decisions. It is never
 //! written to their directory, where it would outlast the listener's key.
@@ -11,7 +12,7 @@ use cmtp_server_store::node_keys::{NodeKeys, NodeKeysError, listener_identity};
 
 use crate::config::Config;
 
-/// The text of the policy file. It is empty if no API is public.
+/// The text of the policy file. It is empty if no API is public or takes inner calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListenerPolicy(String);
 
@@ -19,16 +20,22 @@ impl ListenerPolicy {
     pub const FILE: &'static str = derived::LISTENER_FILE;
 
     pub fn new(config: &Config, keys: &NodeKeys) -> Result<Self, NodeKeysError> {
-        if config.listener_apis().next().is_none() {
+        let mut apis = Vec::from_iter(config.listener_apis());
+        for (_, called) in config.called_paths() {
+            if !apis.contains(&&called.api) {
+                apis.push(&called.api);
+            }
+        }
+        if apis.is_empty() {
             return Ok(Self::default());
         }
         let did = listener_identity(keys)?.did();
-        let permits = config.listener_apis().map(|api| derived::listener(api, did));
+        let permits = apis.into_iter().map(|api| derived::listener(api, did));
         Ok(Self(permits.fold(Self::of_users(config).0, |all, permit| all + &permit)))
     }
 
     /// [DOR-32] Returns the first part of the policy, which permits the APIs that check their own credentials,
-    /// the owner of a local console, and the end of an MCP session.
+    /// the owner of a local console, the end of an MCP session, and inner calls.
     pub fn of_users(config: &Config) -> Self {
         let permits = config.apis_with_own_credentials().into_iter().map(derived::own_credentials);
         let local = config.console.as_ref().filter(|it| it.address().is_some());
@@ -37,7 +44,10 @@ impl ListenerPolicy {
         let sessions = config.public_apis().filter_map(|api| {
             Some(derived::session_end(api.mcp.as_ref()?.session_target(&api.name)?.target()))
         });
-        Self(permits.chain(owner).chain(sessions).collect())
+        // [INR-15]
+        let calls = config.called_paths();
+        let calls = calls.filter_map(|(api, it)| Some(derived::inner_calls(api, &it.target()?)));
+        Self(permits.chain(owner).chain(sessions).chain(calls).collect())
     }
 
     /// Returns whether `decision` rests on none of the operator's policies.

@@ -8,6 +8,7 @@ use cmtp_spec::{binding, limits};
 use hyper::http::uri::Authority;
 use serde::{Deserialize, Serialize};
 
+use super::calls::CalledPath;
 use super::https::{EXPECTED_HOST, public_host};
 use super::limit_rule::LimitRule;
 use super::nats_route::NatsPrefix;
@@ -27,6 +28,8 @@ pub struct ApiSettings {
     pub prefixes: Vec<Prefix>,
     /// Paths at which a `POST` is a read. One that ends in `*` is a prefix.
     pub reads: Vec<String>,
+    /// The paths to which the service may make inner calls.
+    pub(crate) calls: Vec<CalledPath>,
     /// Set for an MCP route.
     pub mcp: Option<McpEndpoint>,
     /// The query that the MCP endpoint gets.
@@ -217,6 +220,7 @@ impl ApiSettings {
             withheld: WithheldPaths::from_entry(entry, mcp.clone(), &prefixes)?,
             prefixes,
             reads,
+            calls: CalledPath::all_of(entry)?,
             mcp,
             mcp_query: mcp::query(entry)?,
             resumes_mcp: entry.mcp_resume,
@@ -274,6 +278,7 @@ impl ApiSettings {
             Some(query) => format!("{endpoint}?{query}"),
             None => endpoint.to_string(),
         });
+        entry.calls = CalledPath::list(&self.calls);
         entry.mcp_resume = self.resumes_mcp;
         entry.not_secret = list(&self.not_secret);
         entry.external = match self.client_address {
@@ -313,6 +318,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
         ("paths", entry.paths.is_some()),
         ("reads", entry.reads.is_some()),
+        ("calls", entry.calls.is_some()),
         ("mcp", entry.mcp.is_some()),
         ("mcp-resume", entry.mcp_resume.is_some()),
         ("secrets", entry.secrets.is_some()),

@@ -17,6 +17,7 @@ use crate::access::Iam;
 use crate::access::presented::PresentedTokens;
 use crate::access::token::Token;
 use crate::pipeline::admitted::Admitted;
+use crate::pipeline::parents::Child;
 use crate::pipeline::signatures::SignatureQueue;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
@@ -37,6 +38,8 @@ pub(crate) struct Credentials {
     pub(crate) peer: Option<PublicKey>,
     /// Whether the caller is the node's own HTTPS listener. `address` then stands for one of its users.
     pub(crate) is_in_node: bool,
+    /// Set for an inner call, which has credentials of its own.
+    pub(super) child: Option<Child>,
     /// The account that the peer's journal entries are charged to.
     pub(crate) payer: Payer,
     /// [JRN-27] Replaces `payer` for the limited requests of guests.
@@ -76,6 +79,7 @@ impl Credentials {
             address,
             peer: None,
             is_in_node: false,
+            child: None,
             payer: Payer::new(address),
             guest_payer: Payer::of_guest(address),
             account,

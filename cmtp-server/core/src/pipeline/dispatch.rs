@@ -6,7 +6,7 @@ use cmtp_base::text::format_duration;
 use cmtp_codec::Field;
 use cmtp_codec::input::is_duplex;
 use cmtp_policy::User;
-use cmtp_server_store::clock::in_time;
+use cmtp_server_store::clock::{self, in_time};
 use cmtp_server_store::refusal::{CallEnd, Refusal, deadline_exceeded};
 use cmtp_server_store::share::offload::Offload;
 use cmtp_server_store::writes::Claimed;
@@ -20,10 +20,11 @@ use crate::pipeline::admit;
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::derived::Derived;
 use crate::pipeline::directory::{is_named_state_key, no_route, with_suggestion};
-use crate::pipeline::door_user::read_user;
+use crate::pipeline::door_user::{check_source, read_user};
 use crate::pipeline::exchange::{Exchange, RETRY_AFTER};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::outlet::Outlet;
+use crate::pipeline::parents::Child;
 use crate::pipeline::record;
 use crate::pipeline::stops::StopSignal;
 use crate::pipeline::stream::{STOPPING, is_open_ended};
@@ -76,6 +77,9 @@ impl<'a> Exchange<'a, '_> {
         let named = derived.and_then(|it| it.user.as_ref());
         let role = route.service.role;
         let user = read_user(self.credentials, admitted, &targets.resolved, role, origin, named)?;
+        if let Some(user) = &user {
+            check_source(user, self.credentials, live)?;
+        }
         let decide = |user| match derived.and_then(|it| it.decision.clone()) {
             Some(decision) => decision,
             None => admitted.policy_caller.policies.decide_user(user, target),
@@ -98,6 +102,7 @@ impl<'a> Exchange<'a, '_> {
             address: self.credentials.peer.is_none().then_some(self.credentials.address),
             is_in_node: self.credentials.is_in_node,
             listener_client: self.listener_client,
+            outer_caller: self.credentials.child.as_ref().map(Child::outer_caller),
             names: live.names.configured(),
             issuers: &live.issuers,
             may_create: &|key| live.routes.may_create(key, origin),
@@ -166,9 +171,18 @@ impl<'a> Exchange<'a, '_> {
             job.route.has_role(Role::Layered).then(|| Box::new(self.response.dispatched()));
         match write {
             // [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
-            Some(claimed) => Box::pin(self.response.record_intent(claimed)).await,
-            None => self.begin_read(),
+            Some(claimed) => Box::pin(self.response.record_intent(claimed)).await?,
+            None => self.begin_read()?,
         }
+        if !job.handling.makes_inner_calls {
+            return Ok(());
+        }
+        let caller = match targets.user() {
+            Some(user) => user.id().to_owned(),
+            None => targets.admitted.caller.to_string(),
+        };
+        let deadline = job.time.saturating_add(clock::micros(job.time_left));
+        self.response.open_parent(&self.pipeline.parents, targets.last(), caller, deadline)
     }
 
     /// [JRN-23] Notes that a read leaves the node. Fails if the journal could not take its entry.
@@ -219,6 +233,7 @@ impl<'a> Exchange<'a, '_> {
             is_callers_deadline: job.is_callers_deadline(),
             input: None,
             span,
+            via: self.response.parent.as_ref().map(|it| it.via.as_str()),
         });
         let stop = job.stop.take();
         let on_stop = job.handling.on_stop;
@@ -263,6 +278,9 @@ impl<'a> Exchange<'a, '_> {
     /// [QUI-31] Journals a read that a stop has interrupted. It gets no response, so that its caller
     /// repeats it after the restart.
     async fn interrupt(&mut self) -> Result<Outcome, Fault> {
+        if let Some(parent) = &self.response.parent {
+            parent.end().await;
+        }
         self.response.reject(Step::SERVE, &Refusal::unavailable(STOPPING))?;
         self.response.finish(EntryType::REFUSAL, EntryFlags(0)).await?;
         Err(Fault::Interrupted)

@@ -6,10 +6,12 @@ use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Fqmn, Layer};
 use cmtp_policy::User;
 use cmtp_server_store::refusal::Refusal;
-use cmtp_spec::LayerFlags;
+use cmtp_spec::{LayerFlags, binding};
 
+use crate::config::has_inner_calls;
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::credentials::Credentials;
+use crate::pipeline::live::LiveConfig;
 use crate::service::plan::Role;
 
 /// [DOR-4] Returns the request's user. A door MUST name one, and no other caller may.
@@ -51,4 +53,20 @@ pub(super) fn read_user(
     };
     let invalid = |error| Refusal::bad_request(format!("door-user: {error}"));
     Ok(Some(Arc::new(User::new(user).map_err(invalid)?)))
+}
+
+/// [INR-15] Rejects a door that names the user of an inner call, and would so get its permits.
+pub(super) fn check_source(
+    user: &User,
+    credentials: &Credentials,
+    live: &LiveConfig,
+) -> Result<(), Refusal> {
+    let rest = user.id().strip_prefix(binding::SERVICE_SOURCE);
+    if rest.is_some_and(|it| it.starts_with('/'))
+        && credentials.child.is_none()
+        && has_inner_calls(&live.config)
+    {
+        return Err(Refusal::forbidden("only an inner call may have a user of the source service"));
+    }
+    Ok(())
 }

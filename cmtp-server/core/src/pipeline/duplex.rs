@@ -139,6 +139,7 @@ async fn await_head(
         is_callers_deadline: job.is_callers_deadline(),
         input: Some(input),
         span,
+        via: None,
     });
     let started = Instant::now();
     let deadline = match flow.kind() {

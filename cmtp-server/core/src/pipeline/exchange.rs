@@ -14,6 +14,7 @@ use cmtp_server_store::writes::Claimed;
 use cmtp_spec::{EntryFlags, EntryType, Status, Step, binding, remedies};
 use uuid::Uuid;
 
+use crate::config::Withheld;
 use crate::pipeline::Pipeline;
 use crate::pipeline::admit::Admission;
 use crate::pipeline::authorize::Targets;
@@ -25,6 +26,7 @@ use crate::pipeline::duplex::run_duplex;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::forward;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::parents::Child;
 use crate::pipeline::resolve::resolve;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::{record, withhold};
@@ -69,6 +71,11 @@ impl Exchange<'_, '_> {
         if admission.token_accepted {
             self.response.withhold(withhold::of_request(live, origin, credentials.peer.is_some()));
             self.response.set_request_secrets(self.secrets);
+        }
+
+        // [INR-16] A service passes parts of its request on, and builds its response from its children's.
+        if credentials.child.as_ref().is_some_and(Child::withholds) {
+            self.response.withhold(Withheld::sides(true, true));
         }
 
         // Admit. The decision was made on the request's head.
@@ -186,6 +193,10 @@ impl Exchange<'_, '_> {
         claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
         let result = self.steps(admission, claimed).await;
+        // [INR-17] A fault may have skipped the seal step.
+        if let Some(parent) = &self.response.parent {
+            Box::pin(parent.end()).await;
+        }
         // [JRN-23] The log is the only trace of a dispatched read that has no entry.
         if let Err(Fault::Journal(error)) = &result
             && self.has_dispatched
@@ -281,6 +292,11 @@ impl Exchange<'_, '_> {
         });
         if let Some(fingerprint) = fingerprint {
             layer = layer.with_private(entropy::salt()?, fingerprint);
+        }
+        if let Some(child) = &self.credentials.child {
+            for field in child.fields() {
+                layer = layer.with_private(entropy::salt()?, field);
+            }
         }
         Ok(layer)
     }

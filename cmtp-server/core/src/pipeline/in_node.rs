@@ -1,4 +1,4 @@
-//! The entrance for the node's own HTTPS listener: `cmtp-spec/spec/33-shared-door.md`.
+//! The entrance for the node's own HTTPS listener, and for inner calls: `cmtp-spec/spec/33-shared-door.md`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::{Outlet, Recipient};
+use crate::pipeline::parents::Child;
 use crate::pipeline::screen::SMALL_BODY_MAX;
 use crate::pipeline::user_authorizer::UserAuthorizer;
 use crate::pipeline::{HeadVerdict, Pipeline, ReceivedRequest};
@@ -134,20 +135,28 @@ impl Session {
         authorizer.check_head(&origin, length.unwrap_or(1)).map(drop)
     }
 
-    /// Takes a request of the listener through the same steps as any other.
+    /// Takes a request of the listener through the same steps as any other. `child` is set for an inner call.
     pub async fn respond(
         &self,
         pipeline: &Pipeline,
         live: &LiveConfig,
         users: &Users,
         request: &LocalRequest,
+        child: Option<Child>,
     ) -> Result<(), Unsealed> {
         let _exchange = pipeline.traffic.exchanges.token();
-        let credentials = users.credentials(pipeline, request);
+        let credentials = match child {
+            Some(child) => users.of_child(pipeline, request, child),
+            None => users.credentials(pipeline, request),
+        };
         let origin = &*request.origin;
         let verdict =
             pipeline.evaluate(live, &credentials, RequestHead { auth: Some(&self.auth), origin });
-        if verdict.is_write() && !pipeline.traffic.has_time_after_upload() {
+        // [INR-20] A stop waits for the parent, which needs its inner calls.
+        if verdict.is_write()
+            && !pipeline.traffic.has_time_after_upload()
+            && credentials.child.is_none()
+        {
             return Err(Unsealed::Rejected(stopping()));
         }
         // [DOR-23] The body is already hashed, so it can't be left out of an entry.
@@ -191,6 +200,21 @@ impl Default for Users {
 }
 
 impl Users {
+    /// An inner call takes its slot and memory from its service's share, and is charged to the outer caller.
+    fn of_child(
+        &self,
+        pipeline: &Pipeline,
+        request: &LocalRequest,
+        child: Child,
+    ) -> Arc<Credentials> {
+        let service = self.credentials(pipeline, request);
+        let account = Arc::clone(&service.account);
+        let mut credentials = Credentials::in_node(service.address, account, self.tokens.clone());
+        credentials.payer = child.payer();
+        credentials.child = Some(child);
+        Arc::new(credentials)
+    }
+
     fn credentials(
         &self,
         pipeline: &Pipeline,

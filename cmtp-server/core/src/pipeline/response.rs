@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
 use cmtp_client_core::in_process::{JournalIndex, SealedPart};
-use cmtp_codec::http::Secrets;
+use cmtp_codec::http::{ApiName, Secrets};
+use cmtp_codec::inner_calls;
 use cmtp_codec::input::SignedPiece;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::mesh::ForwardedTarget;
@@ -37,6 +38,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::mask::Masking;
 use crate::pipeline::outlet::Outlet;
+use crate::pipeline::parents::{Child, OpenParent, ParentCall, Parents};
 use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::{MessageBuffer, Unsent};
 use crate::pipeline::signatures::{SignatureCheck, SignatureQueue};
@@ -83,6 +85,10 @@ pub(crate) struct ResponseBuilder<'a> {
     /// The slot in a shared commit, for an ordered write that has been decided.
     place: Option<BatchSlot>,
     time: u64,
+    /// Set for an inner call.
+    child: Option<&'a Child>,
+    /// Set once the service may make inner calls.
+    pub(super) parent: Option<Box<OpenParent>>,
 }
 
 /// The peer's part of a forwarded request.
@@ -129,6 +135,8 @@ impl<'a> ResponseBuilder<'a> {
             entry: None,
             place: None,
             time: 0,
+            child: credentials.child.as_ref(),
+            parent: None,
             origin,
         }
     }
@@ -343,7 +351,37 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     pub(crate) fn layer(&mut self, step: Step) -> Result<Layer, Fault> {
-        Ok(Layer::new(step, self.actor, self.now(), entropy::salt()?))
+        let layer = Layer::new(step, self.actor, self.now(), entropy::salt()?);
+        // [INR-17] Only the last serve layer or segment is made after the inner calls have ended.
+        if let Some(parent) = &self.parent
+            && matches!(step, Step::SERVE | Step::SEGMENT)
+            && let Some(list) = parent.list()
+        {
+            return Ok(layer.with_public(list));
+        }
+        Ok(layer)
+    }
+
+    /// Lets the service of `target` make inner calls. The dispatch layer must be the last one.
+    pub(super) fn open_parent(
+        &mut self,
+        parents: &Parents,
+        target: &Fqmn,
+        caller: String,
+        deadline: u64,
+    ) -> Result<(), Fault> {
+        let api = ApiName::in_target(target.target()).ok_or(Fault::Internal)?.to_owned();
+        let dispatch = self.message.chain.head();
+        self.parent = Some(parents.open(ParentCall {
+            name: inner_calls::Parent { api, message_id: self.message_id, dispatch },
+            child: self.child,
+            caller,
+            payer: self.payer,
+            is_write: target.is_write(),
+            withholds: self.message.withheld.request || self.message.withheld.response,
+            deadline,
+        })?);
+        Ok(())
     }
 
     pub(crate) fn append(&mut self, layer: Layer) -> Result<(), Fault> {
@@ -742,6 +780,12 @@ impl<'a> ResponseBuilder<'a> {
             receipt
         };
         self.message.recorded();
+        if let Some(child) = self.child {
+            // An inner call has the mode `wal`, so its receipt has an index.
+            let index = receipt.statement.first_index.ok_or(Fault::Internal)?;
+            let index = index + u64::from(receipt.offset);
+            child.note(inner_calls::Child { index, seal }, entry_type, flags);
+        }
         Ok(receipt)
     }
 

@@ -55,6 +55,13 @@ impl Exchange<'_, '_> {
             };
             return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
         }
+        if let Some(parent) = &self.response.parent {
+            Box::pin(parent.end()).await;
+            // [INR-18] Whatever the service or NATS has said, a retry would repeat the inner writes.
+            if let Err(refusal) = &mut reply {
+                refusal.no_effect &= !parent.may_have_effect();
+            }
+        }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data)
             && !is_decided
         {

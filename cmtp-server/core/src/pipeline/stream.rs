@@ -60,6 +60,9 @@ impl Stream<'_, '_> {
             StreamEnd::Cut(GONE) if has_events && traffic.is_leaving() => StreamEnd::Cut(STOPPING),
             end => end,
         };
+        if let Some(parent) = &response.parent {
+            Box::pin(parent.end()).await;
+        }
         end.stated(&keys, response).await.finish(trailers, write, response).await
     }
 

@@ -132,7 +132,7 @@ impl Traffic {
     }
 
     /// Waits for [`Self::cut`].
-    pub(crate) async fn being_cut(&self) {
+    pub async fn being_cut(&self) {
         self.cut.cancelled().await;
     }
 

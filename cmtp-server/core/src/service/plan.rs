@@ -118,6 +118,8 @@ pub struct PlanRequest<'a> {
     pub is_in_node: bool,
     /// The address of that listener's client. It is in no layer.
     pub(crate) listener_client: Option<IpAddr>,
+    /// For an inner call: the user or DID of its outer call.
+    pub outer_caller: Option<&'a str>,
     pub names: &'a ConfiguredNames,
     pub issuers: &'a Issuers,
     /// [STT-12] Whether the request may create this key of State.
@@ -145,6 +147,8 @@ pub struct Handling {
     /// [HTP-52] Whether the response may have secret headers as fields.
     pub has_secret_fields: bool,
     pub body_check: Option<BodyCheck>,
+    /// Whether the work needs [`Context::via`].
+    pub makes_inner_calls: bool,
     pub on_stop: OnStop,
     /// Whether a read is finished and journalled even if its caller leaves.
     pub outlives_caller: bool,
@@ -229,6 +233,8 @@ pub struct Context<'a, 'p> {
     pub input: Option<Input>,
     /// The request's server span, if spans are on.
     pub span: Option<TraceParent>,
+    /// [INR-11] The header `cmtp-via`, if the service may make inner calls. It is secret.
+    pub via: Option<&'a str>,
 }
 
 /// The result of work.

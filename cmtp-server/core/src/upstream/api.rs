@@ -115,7 +115,8 @@ impl Api {
         };
         let body_max = if is_write { None } else { self.settings.journal_body_max };
         let bodies = body_max.map_or(Bodies::Whole, Bodies::HashesAbove);
-        Handling { on_stop, bodies, ..Handling::default() }
+        let makes_inner_calls = !self.settings.calls.is_empty();
+        Handling { on_stop, bodies, makes_inner_calls, ..Handling::default() }
     }
 
     /// Sets the headers that depend on the API's settings. `address` is that of [`client_address`].
@@ -129,6 +130,10 @@ impl Api {
         // [DOR-7]
         if let Some(user) = request.door_user {
             headers.insert(USER, value(user)?);
+        }
+        // [INR-15]
+        if let Some(caller) = request.outer_caller {
+            headers.insert(cmtp_spec::headers::FOR, value(caller)?);
         }
         // [HTP-21] The provider would give one user the stored response of another.
         if self.settings.idempotency_key == IdempotencyKey::Unchosen

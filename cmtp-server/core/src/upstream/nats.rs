@@ -3,6 +3,7 @@
 mod acknowledgement;
 mod endpoint;
 mod failure;
+mod inner_calls;
 mod isolation;
 mod keys;
 mod layered;

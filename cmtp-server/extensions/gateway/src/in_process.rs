@@ -148,7 +148,7 @@ impl LocalNode for InProcess {
         let current = self.latest();
         let execute = async move {
             let Current { node, live, session, users, .. } = &*current?;
-            let result = session.respond(node.pipeline(), live, users, &request).await;
+            let result = session.respond(node.pipeline(), live, users, &request, None).await;
             result.map_err(|unsealed| match unsealed {
                 Unsealed::Rejected(refusal) => problem(refusal),
                 Unsealed::Failed(fault) => {

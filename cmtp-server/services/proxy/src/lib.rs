@@ -336,7 +336,9 @@ impl HttpService {
                 if self.api().and_then(|it| it.resumes_mcp) != Some(true) {
                     mcp::remove_last_event(&mut headers);
                 }
-                if !knows_caller && request.user_decision.is_some_and(ListenerPolicy::decided_alone)
+                if !knows_caller
+                    && request.outer_caller.is_none()
+                    && request.user_decision.is_some_and(ListenerPolicy::decided_alone)
                 {
                     mcp::check_ends_session(&line.method, &headers)?;
                 }

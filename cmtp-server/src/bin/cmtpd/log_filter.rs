@@ -9,16 +9,17 @@ use tracing_subscriber::EnvFilter;
 /// Returns the filter. `has_access_log` is whether a flag or the configuration asks for that log.
 pub(crate) fn from_env(has_access_log: bool) -> anyhow::Result<EnvFilter> {
     let filter = env::var(EnvFilter::DEFAULT_ENV).ok().filter(|filter| !filter.is_empty());
-    // The NATS client logs every reconnect attempt. The node logs the loss, its cause and the
-    // recovery itself.
-    let filter = filter.unwrap_or_else(|| "info,async_nats=off".to_owned());
+    let filter = filter.unwrap_or_else(|| "info".to_owned());
+    // The NATS client logs every reconnect attempt, and traces subjects, which have the secrets of
+    // inner calls. The node logs the loss of a connection, its cause and the recovery itself.
+    let nats = if filter.contains("async_nats") { "" } else { "async_nats=off," };
     // openraft reports every heartbeat to an absent member as an error.
     let raft = if filter.contains("openraft") { "" } else { "openraft=off," };
     // rustls warns of each invalid handshake, which the listener logs within its rate limit.
     let tls = if filter.contains("rustls") { "" } else { "rustls=error," };
     // The library writes the access log only for a filter that asks for `debug`.
     let access = if has_access_log || names_access_log(&filter) { "debug" } else { "off" };
-    EnvFilter::try_new(format!("{raft}{tls}{filter},access={access}"))
+    EnvFilter::try_new(format!("{nats}{raft}{tls}{filter},access={access}"))
         .with_context(|| format!("invalid filter RUST_LOG={filter} (example: cmtp_server=debug)"))
 }
 

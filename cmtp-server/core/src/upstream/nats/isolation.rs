@@ -17,12 +17,18 @@ pub(super) struct Lane(u8);
 
 impl Lane {
     pub(super) const MAIN: Self = Self(0);
+    /// No route is ever placed there.
+    pub(super) const INNER_CALLS: Self = Self(5);
     const FAULTY: Self = Self(1);
     const SUSPECTED: [Self; 3] = [Self(2), Self(3), Self(4)];
 
     /// Returns the client name that the operator of NATS sees.
     pub(super) fn name(self) -> String {
-        if self == Self::MAIN { "cmtpd".to_owned() } else { format!("cmtpd isolated {}", self.0) }
+        match self {
+            Self::MAIN => "cmtpd".to_owned(),
+            Self::INNER_CALLS => "cmtpd inner calls".to_owned(),
+            Self(number) => format!("cmtpd isolated {number}"),
+        }
     }
 }
 

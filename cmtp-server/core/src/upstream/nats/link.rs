@@ -24,6 +24,7 @@ use self::sender::{Room, Sender};
 use crate::upstream::nats::BusMetrics;
 use crate::upstream::nats::endpoint::NatsEndpoint;
 use crate::upstream::nats::failure::RequestFailure;
+use crate::upstream::nats::inner_calls::InnerCalls;
 use crate::upstream::nats::isolation::{Lane, Subjects};
 use crate::upstream::nats::keys::KeyIssuer;
 use crate::upstream::nats::links::Links;
@@ -43,6 +44,7 @@ pub(super) struct LinkSettings {
     pub(super) endpoint: NatsEndpoint,
     /// The keys to serve to services. Set only on the main link.
     pub(super) keys: Option<Arc<KeyIssuer>>,
+    pub(super) inner_calls: Option<InnerCalls>,
     pub(super) metrics: BusMetrics,
 }
 
@@ -53,6 +55,7 @@ struct LinkState {
     links: Weak<Links>,
     endpoint: NatsEndpoint,
     keys: Option<Arc<KeyIssuer>>,
+    inner_calls: Option<InnerCalls>,
     prefix: String,
     replies: Arc<Replies>,
     attempt: watch::Sender<ConnectAttempt>,
@@ -65,7 +68,7 @@ struct LinkState {
     /// The server denied the inbox subscription, or reported its subscription limit, on the current
     /// connection.
     is_subscription_denied: AtomicBool,
-    /// The server denied the subscription for key requests.
+    /// The server denied the subscription for key requests, or for inner calls.
     is_key_subject_denied: AtomicBool,
     /// The node forced a reconnect to find out whether its permissions have changed.
     is_probing: AtomicBool,
@@ -186,7 +189,9 @@ impl Drop for NatsLink {
 }
 
 impl LinkState {
-    fn new(LinkSettings { lane, links, endpoint, keys, metrics }: LinkSettings) -> Self {
+    fn new(
+        LinkSettings { lane, links, endpoint, keys, inner_calls, metrics }: LinkSettings,
+    ) -> Self {
         let mut prefix = cmtp_bus::inbox_prefix(endpoint.url.borrow().reveal());
         prefix.insert_str(prefix.rfind('.').map_or(0, |dot| dot + 1), INBOX_MARK);
         Self {
@@ -195,6 +200,7 @@ impl LinkState {
             links,
             endpoint,
             keys,
+            inner_calls,
             replies: Arc::new(Replies::new(&prefix, metrics.clone())),
             prefix,
             attempt: watch::Sender::new(ConnectAttempt::Pending),
@@ -238,7 +244,7 @@ impl SentRequest {
 /// [NAT-60] Returns whether the node may publish on `reply`, a subject that another client has chosen.
 ///
 /// That client could otherwise reach a service, or forge a reply, with the node's permissions.
-pub(super) fn may_answer(reply: &str) -> bool {
+pub fn may_answer(reply: &str) -> bool {
     reply.starts_with('_') && !reply.split('.').any(|token| token.starts_with(INBOX_MARK))
 }
 

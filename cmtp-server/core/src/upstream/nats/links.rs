@@ -18,6 +18,8 @@ pub(super) struct Links {
     pub(super) metrics: BusMetrics,
     /// The links of the other lanes that have routes.
     isolated: Mutex<BTreeMap<Lane, Arc<NatsLink>>>,
+    /// The link for inner calls, if the node takes any.
+    pub(super) inner_calls: Mutex<Weak<NatsLink>>,
     routes: Mutex<HashMap<String, Weak<Subjects>>>,
 }
 
@@ -34,11 +36,13 @@ impl Links {
                 links: Weak::clone(links),
                 endpoint: endpoint.clone(),
                 keys: Some(keys),
+                inner_calls: None,
                 metrics: metrics.clone(),
             }),
             endpoint,
             metrics,
             isolated: Mutex::default(),
+            inner_calls: Mutex::default(),
             routes: Mutex::default(),
         })
     }
@@ -84,6 +88,7 @@ impl Links {
                     links: Arc::downgrade(self),
                     endpoint: self.endpoint.clone(),
                     keys: None,
+                    inner_calls: None,
                     metrics: self.metrics.clone(),
                 })
             });

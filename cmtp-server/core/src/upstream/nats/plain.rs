@@ -191,7 +191,7 @@ impl Planner for Plain {
 }
 
 impl Work for NatsRequest<'_> {
-    fn run<'a>(mut self: Box<Self>, Context { call, span, .. }: Context<'a, '_>) -> Running<'a>
+    fn run<'a>(mut self: Box<Self>, Context { call, span, via, .. }: Context<'a, '_>) -> Running<'a>
     where
         Self: 'a,
     {
@@ -200,6 +200,18 @@ impl Work for NatsRequest<'_> {
             // A target route passes the caller's value unchanged.
             if self.service.api.is_some() {
                 name_span(&mut self.headers, "", &span);
+            }
+            if let Some(via) = via {
+                self.further.push((cmtp_spec::headers::VIA, via.to_owned()));
+                // The service could not make its inner calls.
+                if !Box::pin(self.upstream.requester.bus.takes_inner_calls(call.time_left / 2))
+                    .await
+                {
+                    let refusal =
+                        RequestFailure::Down.refusal(&self.subject, call.target.is_write());
+                    span.end(Some(&refusal));
+                    return Ok(Err(refusal).into());
+                }
             }
             let mut extras = Extras::default();
             let reply = self.publish(call).await.and_then(|it| self.convert(it, call, &mut extras));

@@ -25,7 +25,8 @@ pub(super) struct Connection {
     pub(super) server: BusServer,
     received: Subscriber,
     events: mpsc::UnboundedReceiver<Event>,
-    _key_server: Option<AbortOnDropHandle<()>>,
+    /// Serves key requests on the main link, and inner calls on theirs.
+    _server: Option<AbortOnDropHandle<()>>,
 }
 
 impl Connection {
@@ -84,16 +85,18 @@ impl Connection {
         }
         let unsubscribed = |error| ConnectError::with_source(ConnectErrorKind::Io, error);
         let received = client.subscribe(state.replies.subject()).await.map_err(unsubscribed)?;
-        let mut key_server = None;
+        let mut task = None;
         if let Some(keys) = &state.keys {
             let requests = client.subscribe(keys.subject()).await.map_err(unsubscribed)?;
             let rejected = state.metrics.rejected_key_requests.clone();
             let serving = keys::serve(Arc::clone(keys), client.clone(), requests, rejected);
-            key_server = Some(AbortOnDropHandle::new(tokio::spawn(serving)));
+            task = Some(AbortOnDropHandle::new(tokio::spawn(serving)));
+        } else if let Some(inner_calls) = &state.inner_calls {
+            task = Some(inner_calls.subscribe(&client).await.map_err(unsubscribed)?);
         }
         let id = ConnectionId(state.connections.fetch_add(1, Ordering::Relaxed));
         let sender = Arc::new(Sender::new(id, client));
-        Ok(Self { sender, server, received, events, _key_server: key_server })
+        Ok(Self { sender, server, received, events, _server: task })
     }
 
     /// Delivers replies until the next event. Returns `None` once the client has closed.

@@ -51,7 +51,8 @@ impl LinkState {
 
     pub(super) fn on_connect_error(&self, error: &ConnectError) {
         let cause = error.to_string();
-        if self.lane == Lane::MAIN || ServerFault::parse(&cause) != ServerFault::ConnectionLimit {
+        let is_needed = matches!(self.lane, Lane::MAIN | Lane::INNER_CALLS);
+        if is_needed || ServerFault::parse(&cause) != ServerFault::ConnectionLimit {
             return self.mark_down(&cause);
         }
         let text = "NATS connection limit reached, so a faulty service can disrupt other routes: \
@@ -187,8 +188,8 @@ impl LinkState {
             if sender.is_connected() && !self.is_subscription_denied.load(Ordering::Relaxed) {
                 self.is_inbox_denied.store(false, Ordering::Relaxed);
                 match self.denied_key_subject() {
-                    Some(keys) => {
-                        self.report_denied_subscription(&keys, "layered services cannot get keys");
+                    Some((subject, consequence)) => {
+                        self.report_denied_subscription(&subject, consequence);
                     }
                     None => {
                         self.metrics.troubles.clear(TroubleKind::Subscription, &self.prefix);
@@ -206,11 +207,18 @@ impl LinkState {
         }
     }
 
-    /// Returns the subject for key requests, if services need it and the subscription was denied.
-    fn denied_key_subject(&self) -> Option<String> {
-        let is_missing = self.is_key_subject_denied.load(Ordering::Relaxed)
-            && self.endpoint.is_layered.load(Ordering::Relaxed);
-        if is_missing { Some(self.keys.as_ref()?.subject()) } else { None }
+    /// Returns the subject for key requests or inner calls, if services need it and the subscription was
+    /// denied. Also returns the consequence.
+    fn denied_key_subject(&self) -> Option<(String, &'static str)> {
+        if !self.is_key_subject_denied.load(Ordering::Relaxed) {
+            return None;
+        }
+        if self.inner_calls.is_some() {
+            let subject = format!("{}>", cmtp_spec::binding::CALL_SUBJECT_PREFIX);
+            return Some((subject, "services cannot make inner calls"));
+        }
+        let keys = self.keys.as_ref().filter(|_| self.endpoint.is_layered.load(Ordering::Relaxed));
+        Some((keys?.subject(), "layered services cannot get keys"))
     }
 
     /// Logs a warning once per connection.
@@ -252,6 +260,7 @@ mod tests {
             links: std::sync::Weak::new(),
             endpoint: NatsEndpoint::new("nats://ann:secret@bus".into()),
             keys: None,
+            inner_calls: None,
             metrics: BusMetrics::default(),
         })
     }
