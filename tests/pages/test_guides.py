@@ -80,6 +80,14 @@ class Page(unittest.TestCase):
         shell.start(f"cmtpd serve --api {api}=http://127.0.0.1:8080 --https {host} --cert chain.pem --key key.pem")
         return shell.value("cmtpd api-key add acme")
 
+    def serve_shop(self, shell):
+        """Starts the NATS service `shop` behind a node, and lets the reader call it."""
+        tools = Path(os.environ["CMTP_VENV"], "bin")
+        shell.start(f"{tools}/nats-server --addr 127.0.0.1", "Server is ready")
+        shell.start(f"{tools}/python {ROOT}/cmtp-server/examples/shop.py", "is ready")
+        shell.start("cmtpd serve --bus nats://127.0.0.1:4222 --api shop=nats:shop")
+        shell.type("cmtp id new --no-passphrase && cmtpd policy allow shop --as $(cmtp id show) --write")
+
 
 class Guides(Page):
     def test_console(self):
@@ -178,6 +186,12 @@ class Guides(Page):
         shell.save("guides/nodejs.md", "@key", "client.mjs")
         self.assertIn("id: 7", shell.type("node client.mjs"))
         shell.type("cmtp verify 7.cmtp --pin $(cmtpd did)")
+        shell.stop()
+
+        self.serve_shop(shell)
+        shell.save("guides/nodejs.md", "shop/orders/create", "order.mjs")
+        self.assertIn("accepted", shell.type("node order.mjs"))
+        shell.type("cmtp verify order.cmtp --pin $(cmtpd did)")
 
     def test_oidc(self):
         shell = self.shell(NODE_PATH=os.environ["NODE_PATH"])
@@ -229,6 +243,12 @@ class Guides(Page):
         shell.save("guides/python.md", "@key", "client.py")
         shell.type(f"{os.environ['CMTP_PYTHON']} client.py")
         shell.type("cmtp verify 7.cmtp --pin $(cmtpd did)")
+        shell.stop()
+
+        self.serve_shop(shell)
+        shell.save("guides/python.md", "shop/orders/create", "order.py")
+        self.assertIn("accepted", shell.type(f"{os.environ['CMTP_PYTHON']} order.py"))
+        shell.type("cmtp verify order.cmtp --pin $(cmtpd did)")
 
     def test_service_accounts(self):
         shell = self.shell()

@@ -18,9 +18,9 @@ CALLS = [r'\.(?:run|repeat|save)\("(\S+\.md)", "(.+?)"', r"blocks\.py (\S+\.md) 
 # Tests that read a page themselves: the page, a text of each block, and the test's file in tests/tests.
 ELSEWHERE = [
     ("guides/nats-system.md", ["call.Via + subject", "s.orders[key] == nil", "key not in reserved"], "readme.rs"),
-    ("guides/nodejs.md", ["requireCaller", "login: true", "node.subscribe"], "sdk.rs"),
+    ("guides/nodejs.md", ["requireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
     ("guides/own-credentials.md", ["def name_user"], "apps/django_server.py"),
-    ("guides/python.md", ["RequireCaller", "login=True", "node.subscribe"], "sdk.rs"),
+    ("guides/python.md", ["RequireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
 ]
 
 
