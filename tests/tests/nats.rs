@@ -4,6 +4,7 @@
 mod broker;
 mod cluster;
 mod demo;
+mod discovery;
 mod endings;
 mod events;
 mod fake;
@@ -13,6 +14,7 @@ mod headers;
 mod instances;
 mod keys;
 mod layered;
+mod metrics;
 mod permissions;
 mod plain;
 mod planned;

@@ -21,9 +21,10 @@ use crate::config::{
     read_spelling, spelled,
 };
 use crate::routes::misrouted::NewKeys;
+use crate::service::BoxFuture;
 use crate::service::fields::is_below;
 use crate::service::input::DuplexKind;
-use crate::service::plan::{Endpoint, Role};
+use crate::service::plan::{Announced, Endpoint, Role};
 use crate::upstream::external::check_no_token;
 
 /// The route table. The first route that matches a target wins.
@@ -34,7 +35,12 @@ pub struct Routes {
     /// The APIs that have withheld paths.
     withheld: Vec<(ApiName, WithheldPaths)>,
     has_value: Box<dyn Fn(&Fqmn) -> bool + Send + Sync>,
+    /// Set if an API is on NATS.
+    pub survey: Option<Box<Survey>>,
 }
+
+/// Asks the NATS services for their endpoints.
+pub type Survey = dyn Fn() -> BoxFuture<'static, Arc<Announced>> + Send + Sync;
 
 /// A target pattern and the service that handles it.
 #[derive(Clone)]
@@ -79,6 +85,7 @@ impl Routes {
             version: OPENED.fetch_add(1, Ordering::Relaxed),
             withheld: config.routes.iter().filter_map(api_withheld).collect(),
             has_value: Box::new(has_value),
+            survey: None,
         }
     }
 
@@ -87,6 +94,14 @@ impl Routes {
     pub(crate) fn patterns(&self) -> impl Iterator<Item = (&Pattern, bool)> {
         let patterns = self.table.iter().map(|route| (&route.pattern, route.serves_writes));
         patterns.filter(|(pattern, _)| pattern.opcode() != Opcode::I)
+    }
+
+    /// Returns the service of each API.
+    pub(crate) fn apis(&self) -> Vec<&Arc<Endpoint>> {
+        let rows = self.table.iter().filter(|it| it.has_role(Role::Api));
+        let mut services = Vec::from_iter(rows.map(|it| &it.service));
+        services.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        services
     }
 
     pub(crate) const fn withholds(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The opening of the services that routes lead to, and the order of the route table.
 
+mod discovery;
 pub(crate) mod local;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{JournalMode, binding, limits};
 
+use crate::routes::discovery::Discovery;
 use crate::routes::local::{BuiltIns, Local};
 
 /// The services that were opened for one route table. A reload replaces them.
@@ -69,7 +71,14 @@ impl RouteServices {
             table.push(built_in(target, service.clone(), config.journal.mode, config, local)?);
         }
         let state = local.shared.state.clone();
-        Ok((all, Routes::new(table, config, move |target| state.holds(target))))
+        let mut routes = Routes::new(table, config, move |target| state.holds(target));
+        if let Some(bus) = bus
+            && all.plain_services.iter().any(|it| it.is_api())
+        {
+            let discovery = Discovery::new(bus);
+            routes.survey = Some(Box::new(move || Box::pin(discovery.announced())));
+        }
+        Ok((all, routes))
     }
 
     /// Whether all upstreams of some HTTP route have failed recently.
@@ -113,6 +122,7 @@ impl RouteServices {
                         route,
                         config,
                         &self.metrics.skipped_values,
+                        |api, upstream| self.metrics.calls(api, upstream),
                     ));
                     self.plain_services.push(Arc::clone(&service));
                     let has_no_reads = api_of(route).is_some_and(|api| api.reads.is_empty());

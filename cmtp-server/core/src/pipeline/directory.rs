@@ -7,6 +7,7 @@ use std::sync::Arc;
 use cmtp_codec::http::RouteDescription;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Digest, Fqmn, Pattern};
+use cmtp_policy::Readings;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Status, Step, binding, limits};
 use serde::Serialize;
@@ -22,7 +23,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::response::ResponseBuilder;
 use crate::routes::Route;
-use crate::service::plan::Role;
+use crate::service::plan::{Discovered, Role};
 use crate::service::{Reply, arguments};
 
 /// An entry in the list of callable targets.
@@ -55,7 +56,12 @@ pub(super) async fn list_callables(
     }
     let token = &admitted.token;
     let found = permitted(live, iam, token, candidates(live, iam, token));
-    let mut list = json!({ "targets": describe(&found) });
+    let mut callables = describe(&found);
+    // A gateway needs only the routes, and its calls wait for them.
+    if args != ["http"] {
+        add_discovered(&mut callables, live, iam, admitted).await;
+    }
+    let mut list = json!({ "targets": callables });
     let is_open =
         |peer: &Arc<Peer>| peer.is_open_to(&admitted.caller, &admitted.policy_caller.subject);
     let describe = |peer: Arc<Peer>| json!({ "name": peer.settings.name, "did": peer.settings.did.to_string() });
@@ -73,6 +79,36 @@ pub(super) async fn list_callables(
     }
     response.append_reply(Step::SERVE, Reply::ok("application/json", list.to_string())).await?;
     response.finish_read().await
+}
+
+/// [NAT-75] Appends the targets that services announce and the caller may call, even if a listed pattern
+/// includes them. They come last, so that no service can displace another target.
+async fn add_discovered(list: &mut Vec<Callable>, live: &LiveConfig, iam: &Iam, by: &Admitted) {
+    let Some(survey) = &live.routes.survey else { return };
+    let announced = survey().await;
+    let access = by.access();
+    for service in live.routes.apis() {
+        for Discovered { pattern, is_write, about } in service.planner.discover(&announced) {
+            let candidate = Candidate { pattern, is_write, resolves_to: None };
+            let Some(route) = route_for(live, iam, &by.token, &candidate) else { continue };
+            let is_forbidden = candidate.example().is_some_and(|it| {
+                Readings::of_target(&it)
+                    .is_some_and(|all| access.check_readings(&it, &all).is_err())
+            });
+            let callable = Callable { about, ..candidate.describe(route) };
+            // An earlier route may take some of an API's targets.
+            let is_of_other = !Arc::ptr_eq(&route.service, service);
+            // The route's own line keeps the operator's description.
+            if is_forbidden || is_of_other || callable.target == route.spelled() {
+                continue;
+            }
+            if let Some(same) = list.iter_mut().find(|it| it.target == callable.target) {
+                *same = callable;
+            } else if (list.len() as u64) < limits::TARGETS_LISTED_MAX {
+                list.push(callable);
+            }
+        }
+    }
 }
 
 /// [DOR-51] Responds to a door with the keys of removed users, unless their digest is `known`.

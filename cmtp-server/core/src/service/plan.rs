@@ -3,14 +3,14 @@
 
 mod sequenced;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_client_core::in_process::TraceParent;
 use cmtp_codec::http::Secrets;
-use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_codec::{Field, Fqmn, Layer, Pattern};
 use cmtp_policy::{Decision, Policies, Readings};
 use cmtp_server_store::journal::JournalError;
 use cmtp_server_store::refusal::Refusal;
@@ -36,6 +36,11 @@ pub trait Planner: Send + Sync {
     fn check_head(&self, _head: &Head<'_>) -> Result<CheckedHead, Refusal> {
         Ok(CheckedHead::default())
     }
+
+    /// Returns the targets through which this API reaches announced subjects.
+    fn discover(&self, _announced: &Announced) -> Vec<Discovered> {
+        Vec::new()
+    }
 }
 
 impl<P: Planner> Planner for Arc<P> {
@@ -46,6 +51,20 @@ impl<P: Planner> Planner for Arc<P> {
     fn check_head(&self, head: &Head<'_>) -> Result<CheckedHead, Refusal> {
         P::check_head(self, head)
     }
+
+    fn discover(&self, announced: &Announced) -> Vec<Discovered> {
+        P::discover(self, announced)
+    }
+}
+
+/// The description of each subject that NATS services announce: one line of untrusted, printable text.
+pub type Announced = BTreeMap<String, String>;
+
+/// The target or pattern of an announced subject.
+pub struct Discovered {
+    pub(crate) pattern: Pattern,
+    pub(crate) is_write: bool,
+    pub(crate) about: String,
 }
 
 /// A request whose body has not been read.

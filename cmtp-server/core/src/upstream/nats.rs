@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cmtp_base::entropy::NoEntropy;
-use cmtp_bus::BusUrl;
+use cmtp_bus::{BusServer, BusUrl};
 use cmtp_server_store::node_keys::NodeKeys;
 
 pub use self::layered::Layered;
@@ -61,6 +61,14 @@ impl Bus {
     /// Returns the main link, which also carries key requests, cancellations and the audit stream.
     pub fn main(&self) -> &Arc<NatsLink> {
         &self.links.main
+    }
+
+    /// Returns the URL, the servers to try, and whether they must use TLS, for a further connection.
+    pub fn servers(&self) -> Option<(BusUrl, Vec<BusServer>, bool)> {
+        let endpoint = &self.links.endpoint;
+        // The borrow keeps another URL's servers out.
+        let url = endpoint.url.borrow();
+        Some((url.clone(), endpoint.servers(&url).ok()?, endpoint.is_tls.load(Ordering::Relaxed)))
     }
 
     /// Reconnects if the URL or its credentials have changed.

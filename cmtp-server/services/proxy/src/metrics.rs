@@ -1,10 +1,9 @@
 //! Metrics by route and upstream.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cmtp_server_core::upstream::api::SkippedValues;
-use hyper::StatusCode;
+use cmtp_server_core::upstream::meters::CallMeters;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -31,10 +30,8 @@ pub struct UpstreamMetrics {
 /// The metrics of one URL in a route.
 #[derive(Clone)]
 pub(super) struct Meters {
-    /// One for each of [`STATUSES`].
-    requests: [Counter; STATUSES.len()],
-    seconds: Histogram,
-    unshared: Counter,
+    pub(super) calls: CallMeters,
+    pub(super) unshared: Counter,
 }
 
 impl Default for UpstreamMetrics {
@@ -61,17 +58,23 @@ impl UpstreamMetrics {
         upstream: &str,
         open: impl FnOnce(Meters) -> Group,
     ) -> Arc<Group> {
-        // The encoder does not escape values.
-        let escape = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
-        let labels = vec![("api", escape(api)), ("upstream", escape(upstream))];
-        let with_status = |status: &str| [&labels[..], &[("status", status.to_owned())]].concat();
+        let labels = labels(api, upstream);
         let group = Arc::new(open(Meters {
-            requests: STATUSES.map(|it| self.requests.get_or_create_owned(&with_status(it))),
-            seconds: self.seconds.get_or_create_owned(&labels),
+            calls: self.calls(api, upstream),
             unshared: self.unshared.get_or_create_owned(&labels),
         }));
         self.groups.lock().push((labels, Arc::clone(&group)));
         group
+    }
+
+    /// Adds the series for the calls to an upstream, which may be on NATS.
+    pub fn calls(&self, api: &str, upstream: &str) -> CallMeters {
+        let labels = labels(api, upstream);
+        let with_status = |status: &str| [&labels[..], &[("status", status.to_owned())]].concat();
+        CallMeters::new(
+            |status| self.requests.get_or_create_owned(&with_status(status)),
+            self.seconds.get_or_create_owned(&labels),
+        )
     }
 
     /// Takes the addresses and failures of the same upstreams in the table that a reload replaces. The
@@ -93,8 +96,9 @@ impl UpstreamMetrics {
         }
         let help = "Listed values and amounts that a successful response got no field for";
         registry.register("values_skipped", help, skipped_values);
-        registry.register("upstream_requests", "Attempts to call an HTTP upstream", requests);
-        let help = "Time from sending a request to an HTTP upstream to the head of its response";
+        let help = "Attempts to call an HTTP upstream or the service of a NATS API";
+        registry.register("upstream_requests", help, requests);
+        let help = "Time from sending a request to the head of the HTTP response, or to the first NATS reply";
         registry.register_with_unit("upstream_response", help, Unit::Seconds, seconds);
         let help = "Attempts that needed a new connection because the idle ones had carried another caller's body";
         registry.register("upstream_unshared", help, unshared);
@@ -102,23 +106,8 @@ impl UpstreamMetrics {
     }
 }
 
-impl Meters {
-    pub(super) fn responded(&self, status: StatusCode, took: Duration) {
-        self.requests[usize::from(status.as_u16() / 100).clamp(2, 5) - 2].inc();
-        self.seconds.observe(took.as_secs_f64());
-    }
-
-    pub(super) fn unshared(&self) {
-        self.unshared.inc();
-    }
-
-    pub(super) fn failed(&self) {
-        self.requests[4].inc();
-    }
-
-    pub(super) fn cancelled(&self) {
-        self.requests[5].inc();
-    }
+fn labels(api: &str, upstream: &str) -> Labels {
+    // The encoder does not escape values.
+    let escape = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
+    vec![("api", escape(api)), ("upstream", escape(upstream))]
 }
-
-const STATUSES: [&str; 6] = ["2xx", "3xx", "4xx", "5xx", "failed", "cancelled"];

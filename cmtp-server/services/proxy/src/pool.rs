@@ -144,7 +144,7 @@ impl Upstream {
         };
         let has_other_callers = matches!(miss, Miss::Owned);
         if has_other_callers {
-            self.meters.unshared();
+            self.meters.unshared.inc();
         }
         if has_other_callers && attempt.would_be_owned && self.idle.is_crowded() {
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -184,7 +184,7 @@ impl Upstream {
                         || error.kind() == ErrorKind::TimedOut
                             && attempt.is_callers_connect_timeout;
                     match is_callers_fault {
-                        true => self.meters.failed(),
+                        true => self.meters.calls.failed(),
                         false => self.count_unreachable(&HttpFailure::describe_connect(&error)),
                     }
                     return Err(FailedAttempt::new(failure, Some(request)));
@@ -224,7 +224,7 @@ impl Upstream {
         waiting.upstream = None;
         let mut error = match sent {
             Ok(response) => {
-                self.meters.responded(response.status(), waiting.since.elapsed());
+                self.meters.calls.responded(response.status().as_u16(), waiting.since.elapsed());
                 self.update(Health::responded);
                 return Ok(response);
             }
@@ -265,12 +265,12 @@ impl Upstream {
                 }
             }
         }
-        self.meters.failed();
+        self.meters.calls.failed();
         failed
     }
 
     fn count_unreachable(&self, error: &str) {
-        self.meters.failed();
+        self.meters.calls.failed();
         if self.update(|health| health.unreachable(Instant::now())) {
             tracing::warn!(route = self.route, upstream = self.server.name, address = self.address, %error, "the service is unreachable");
         }
@@ -328,7 +328,7 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let Some(upstream) = self.upstream else { return };
         if !self.has_timed_out {
-            upstream.meters.cancelled();
+            upstream.meters.calls.cancelled();
         }
         if self.since.elapsed() >= UNANSWERED_AFTER
             && !self.is_duplex

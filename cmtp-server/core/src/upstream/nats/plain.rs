@@ -4,6 +4,7 @@ mod api;
 mod caller;
 mod error;
 mod headers;
+mod listing;
 mod responders;
 
 use async_nats::Message;
@@ -24,14 +25,15 @@ use crate::config::{
 use crate::service::adapter::subject_of;
 use crate::service::fields::{check_not_expected, reject_url_fields};
 use crate::service::plan::{
-    CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, PlanRequest, Planner,
-    Running, Work,
+    Announced, CheckedHead, Context, Discovered, Extras, Handling, Head, Needs, Outcome, Plan,
+    PlanRequest, Planner, Running, Work,
 };
 use crate::service::{Call, Reply, check_reply};
 use crate::telemetry::ClientSpan;
 use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
 use crate::upstream::fields::bad;
+use crate::upstream::meters::CallMeters;
 use crate::upstream::nats::Bus;
 use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::link::Outgoing;
@@ -67,6 +69,8 @@ struct Upstream {
     requester: Requester,
     /// Only an API tracks them.
     responders: Mutex<Responders>,
+    /// Set for an API.
+    meters: Option<CallMeters>,
 }
 
 /// A caller's request, checked but not yet published.
@@ -85,10 +89,21 @@ struct NatsRequest<'a> {
 }
 
 impl Plain {
-    pub fn new(bus: &Bus, route: &RouteConfig, config: &Config, skipped: &SkippedValues) -> Self {
-        let upstream = |prefix| Upstream {
+    /// `meters` returns the metrics for the labels `api` and `upstream`.
+    pub fn new(
+        bus: &Bus,
+        route: &RouteConfig,
+        config: &Config,
+        skipped: &SkippedValues,
+        meters: impl Fn(&str, &str) -> CallMeters,
+    ) -> Self {
+        let upstream = |prefix: Option<&str>| Upstream {
             requester: Requester::new(bus, route, prefix),
             responders: Mutex::default(),
+            meters: route
+                .api()
+                .zip(prefix)
+                .map(|(api, it)| meters(api.as_str(), &format!("nats:{it}"))),
         };
         let upstreams = match nats_prefixes(route) {
             [] => vec![upstream(None)],
@@ -106,6 +121,10 @@ impl Plain {
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
             body_max: config.body_max,
         }
+    }
+
+    pub const fn is_api(&self) -> bool {
+        self.api.is_some()
     }
 
     /// Returns a warning for each prefix of an API whose service is missing.
@@ -188,6 +207,19 @@ impl Planner for Plain {
         let readings = nats.map(head, &self.headers.filter.head(head.origin)?)?.readings;
         Ok(CheckedHead { readings: Some(readings), upload_max: nats.api.settings.upload_max })
     }
+
+    fn discover(&self, announced: &Announced) -> Vec<Discovered> {
+        let mut found = Vec::new();
+        let Some(api) = &self.api else { return found };
+        for prefix in &api.prefixes {
+            let own = announced.iter().filter_map(|(subject, about)| {
+                let (pattern, is_write) = self.target_of(api, prefix, subject)?;
+                Some(Discovered { pattern, is_write, about: about.clone() })
+            });
+            found.extend(own.take(cmtp_spec::limits::TARGETS_LISTED_MAX as usize));
+        }
+        found
+    }
 }
 
 impl Work for NatsRequest<'_> {
@@ -214,7 +246,14 @@ impl Work for NatsRequest<'_> {
                 }
             }
             let mut extras = Extras::default();
-            let reply = self.publish(call).await.and_then(|it| self.convert(it, call, &mut extras));
+            let metered = self.upstream.meters.as_ref().map(CallMeters::start);
+            let published = self.publish(call).await;
+            let has_reply = published.is_ok();
+            let reply = published.and_then(|it| self.convert(it, call, &mut extras));
+            if let Some(metered) = metered {
+                let status = reply.as_ref().map_or_else(|it| it.status, |it| it.status);
+                metered.end(has_reply.then_some(status.0));
+            }
             span.end(reply.as_ref().err());
             Ok(Outcome { reply, extras })
         })
