@@ -2,6 +2,7 @@
 //! failures.
 
 mod broker;
+mod by_hand;
 mod cluster;
 mod demo;
 mod discovery;
@@ -11,6 +12,7 @@ mod fake;
 mod faults;
 mod forgery;
 mod headers;
+mod inner;
 mod instances;
 mod keys;
 mod layered;

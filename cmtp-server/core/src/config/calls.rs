@@ -112,3 +112,59 @@ fn contains<'a>(outer: &'a RouteConfig, inner: &'a RouteConfig) -> bool {
 
 const EXPECTED_PATHS: &str = "expected an API and a path, such as \"stock/reserve\", or \"stock\" for the whole \
     API, with only letters, digits, - and _ between the slashes";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_policy::derived;
+
+    use super::*;
+
+    fn config(shop: &str, stock: &str) -> Result<Config, ConfigError> {
+        let config = Config::from_toml(&format!("[[route]]\n{shop}\n[[route]]\n{stock}"))?;
+        config.check().map(|()| config)
+    }
+
+    const SHOP: &str = "api = 'shop'\nto = 'nats:shop'\ncalls = ['stock/a/b', 'shop']";
+    const STOCK: &str = "api = 'stock'\nto = 'nats:shopstock'";
+
+    #[test]
+    fn calls_survive_serialization_and_give_permits_that_an_audit_recognizes() {
+        let config = config(SHOP, STOCK).unwrap();
+        assert_eq!(Config::from_toml(&config.to_toml()).unwrap().routes[0].to, config.routes[0].to);
+        let targets = Vec::from_iter(config.called_paths().filter_map(|(_, it)| it.target()));
+        assert_eq!(targets, ["0xS:stock:a:b", "0xS:shop"]);
+        for target in targets {
+            let permit = derived::inner_calls(&"shop".parse().unwrap(), &target);
+            assert!(derived::is_derived(derived::LISTENER_FILE, permit.as_bytes()));
+            let of_user = permit.replace("service/", "api_key/");
+            assert!(!derived::is_derived(derived::LISTENER_FILE, of_user.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn invalid_calls_report_their_cause() {
+        // [INR-10]
+        let items = ["", "/a", "stock/", "stock//a", "stock/*", "stock.a", "stock/a.b", "stock/.."];
+        let items =
+            items.map(|it| (SHOP.replace("stock/a/b", it), STOCK.to_owned(), "expected an API"));
+        let shop = |from, to, expected| (SHOP.replace(from, to), STOCK.to_owned(), expected);
+        let stock = |from, to, expected| (SHOP.to_owned(), STOCK.replace(from, to), expected);
+        let issuer = "'\n[[issuer]]\nname = 'service'\niss = 'https://a.example'\naudience = 'a'";
+        let with_issuer = STOCK.trim_end_matches('\'').to_owned() + issuer;
+        for (shop, stock, expected) in items.into_iter().chain([
+            shop("stock/a/b", "other", "has no route"),
+            shop("nats:shop", "http://127.0.0.1:1", "only a service on NATS"),
+            shop("api = 'shop'", "target = '0xS:shop'", "only a route with `api`"),
+            shop("api = 'shop'", "api = 'shop.v1'", "without a dot"),
+            stock("'\nto", "'\nauth = 'api'\nto", "auth = \"api\""),
+            stock("shopstock", "shop", "within the prefix"),
+            stock("shopstock", "shop.stock", "within the prefix"),
+            stock("to = 'nats:shopstock'", "paths = { '/a' = 'nats:shop.a' }", "within the prefix"),
+            (SHOP.to_owned(), with_issuer, "named service"),
+        ]) {
+            let message = config(&shop, &stock).map(drop).unwrap_err().to_string();
+            assert!(message.contains(expected), "{shop} {stock}: {message}");
+        }
+    }
+}
