@@ -15,6 +15,7 @@ mod links;
 mod log_filters;
 mod masked;
 mod mcp;
+mod nats_streams;
 mod operation;
 mod plans;
 mod prefixes;

@@ -30,6 +30,8 @@ pub struct ApiSettings {
     pub reads: Vec<String>,
     /// The paths to which the service may make inner calls.
     pub(crate) calls: Vec<CalledPath>,
+    /// [NAT-62] Paths at which a service on NATS replies with several messages, in the same form.
+    pub(crate) streams: Vec<String>,
     /// Set for an MCP route.
     pub mcp: Option<McpEndpoint>,
     /// The query that the MCP endpoint gets.
@@ -185,6 +187,13 @@ impl ApiSettings {
                 "expected paths such as \"/v1/search\", or prefixes such as \"/v1/search/*\"";
             return invalid("reads", expected);
         }
+        let streams = entry.streams.clone().unwrap_or_default();
+        if !streams.iter().all(|path| is_read_path(path)) {
+            return invalid(
+                "streams",
+                "expected paths such as \"/invoice\", or prefixes such as \"/files/*\"",
+            );
+        }
         let secrets: Vec<_> = secrets.iter().map(|name| name.to_ascii_lowercase()).collect();
         if !secrets.iter().all(|name| is_passable(name)) {
             return invalid("secrets", "expected header names such as \"x-pin\"");
@@ -221,6 +230,7 @@ impl ApiSettings {
             prefixes,
             reads,
             calls: CalledPath::all_of(entry)?,
+            streams,
             mcp,
             mcp_query: mcp::query(entry)?,
             resumes_mcp: entry.mcp_resume,
@@ -249,7 +259,7 @@ impl ApiSettings {
         }))
     }
 
-    /// Applies the limits of NATS, which has no streams and cannot cancel a request.
+    /// Applies the limits of NATS, which has no duplex calls and cannot cancel a request.
     pub(super) fn on_nats(self, prefixes: &[NatsPrefix]) -> Self {
         Self {
             duplex: Some(false),
@@ -273,6 +283,7 @@ impl ApiSettings {
         let list = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
         (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
         (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
+        entry.streams = list(&self.streams);
         entry.paths = Prefix::table(&self.prefixes);
         entry.mcp = self.mcp.as_ref().map(|endpoint| match &self.mcp_query {
             Some(query) => format!("{endpoint}?{query}"),
@@ -319,6 +330,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("paths", entry.paths.is_some()),
         ("reads", entry.reads.is_some()),
         ("calls", entry.calls.is_some()),
+        ("streams", entry.streams.is_some()),
         ("mcp", entry.mcp.is_some()),
         ("mcp-resume", entry.mcp_resume.is_some()),
         ("secrets", entry.secrets.is_some()),
@@ -580,6 +592,7 @@ mod tests {
             (format!("{SHOP}target = \"0xS:a\""), "needs either `target` or `api`"),
             (format!("{SHOP}headers = [\"x-a\"]"), "passes all headers"),
             (format!("{SHOP}reads = [\"search\"]"), "expected paths"),
+            (format!("{SHOP}streams = [\"/a\"]"), "only an API on NATS"),
             (format!("{SHOP}reads = [\"/*/search\"]"), "expected paths"),
             (format!("{SHOP}withhold-request = [\"login\"]"), "expected paths"),
             (format!("{SHOP}withhold-response = [\"/{{id}}/pin\"]"), "expected paths"),

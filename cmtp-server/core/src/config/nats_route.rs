@@ -264,6 +264,7 @@ fn check_api(entry: &RouteEntry, prefix: Option<&str>) -> Result<(), HttpRouteEr
     };
     for (key, list) in [
         ("reads", &entry.reads),
+        ("streams", &entry.streams),
         ("withhold-request", &entry.withhold_request),
         ("withhold-response", &entry.withhold_response),
         ("keep-secrets", &entry.keep_secrets),
@@ -285,7 +286,7 @@ mod tests {
     #[test]
     fn a_route_survives_serialization() {
         for keys in [
-            "api = \"shop\"\nto = \"nats:a.b\"\nreads = [\"/c*\"]\nwithhold-request = [\"/d\"]\npeers = true",
+            "api = \"shop\"\nto = \"nats:a.b\"\nreads = [\"/c*\"]\nstreams = [\"/e\"]\nwithhold-request = [\"/d\"]\npeers = true",
             "api = 'shop'\npaths = { '/a/' = 'nats:b', '/a/c' = 'nats:d' }\nmethods = ['put']",
             "api = 'shop'\nto = 'nats:a'\npaths = { '/b' = 'nats:ab' }\nheaders = ['cmtp-groups']",
             "target = \"0xSW:shop\"\nto = \"nats\"\nrefusals = \"no-effect\"",

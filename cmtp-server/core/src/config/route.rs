@@ -154,6 +154,10 @@ impl RouteConfig {
         if let Some(key) = first_misplaced_key(&entry, &to) {
             return Err(entry.http_error(HttpRouteError::Misplaced { key }));
         }
+        if entry.streams.is_some() && !to.is_nats() {
+            let expected = "only an API on NATS lists its streams; remove the key";
+            return Err(entry.http_error(HttpRouteError::ApiKey { key: "streams", expected }));
+        }
         if entry.accept_acks.is_some() && !to.is_nats() {
             let expected = "only a route to NATS gets acknowledgments; remove the key";
             return Err(entry.http_error(HttpRouteError::ApiKey { key: "accept-acks", expected }));
@@ -276,6 +280,7 @@ pub(super) struct RouteEntry {
     pub(super) send: Option<BTreeMap<String, InFile>>,
     pub(super) reads: Option<Vec<String>>,
     pub(super) calls: Option<Vec<String>>,
+    pub(super) streams: Option<Vec<String>>,
     pub(super) mcp: Option<String>,
     pub(super) mcp_resume: Option<bool>,
     pub(super) secrets: Option<Vec<String>>,
@@ -333,6 +338,7 @@ impl RouteEntry {
             send: None,
             reads: None,
             calls: None,
+            streams: None,
             mcp: None,
             mcp_resume: None,
             secrets: None,

@@ -58,6 +58,8 @@ impl Stream<'_, '_> {
         {
             // [GRP-14] The node may have closed the connection itself, unnoticed by a group's member.
             StreamEnd::Cut(GONE) if has_events && traffic.is_leaving() => StreamEnd::Cut(STOPPING),
+            // [NAT-64] Without trailers, an HTTP client would take a complete body for a success.
+            StreamEnd::Rejected(refusal) if trailers.is_none() => StreamEnd::Failed(refusal),
             end => end,
         };
         if let Some(parent) = &response.parent {

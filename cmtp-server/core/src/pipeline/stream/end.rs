@@ -122,6 +122,11 @@ impl StreamedWrite {
                 EntryFlags::OUTCOME_UNKNOWN,
             ),
             StreamEnd::Cut(why) => mark_cut_write(response.layer(Step::SEGMENT)?, why),
+            // [NAT-64]
+            StreamEnd::Failed(refusal) if refusal.service_response.is_some() => (
+                mark_dispatched(response.layer(Step::SEGMENT)?.with_flag(LayerFlags::CUT), refusal),
+                EntryFlags(EntryFlags::CUT.0 | EntryFlags::OUTCOME_UNKNOWN.0),
+            ),
             StreamEnd::Failed(refusal) => {
                 mark_cut_write(response.layer(Step::SEGMENT)?, &refusal.detail)
             }

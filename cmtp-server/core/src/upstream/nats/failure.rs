@@ -3,7 +3,7 @@
 use cmtp_server_store::refusal::{CallEnd, DEADLINE_EXCEEDED, Refusal};
 
 /// The reason that a request got no reply from its service.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestFailure {
     /// Not sent: the connection is down.
     Down,
@@ -29,11 +29,17 @@ pub(super) enum RequestFailure {
     NoReply,
     /// The deadline has passed, after an acknowledgement that is not known to be from the service.
     OnlyAcknowledged,
+    /// A chunk of a stream may have been dropped, for lack of room.
+    Overflow,
+    /// A stream has a message that may be a chunk, or an acknowledgement.
+    AcknowledgedStream,
+    /// A stream has a message after its end.
+    AfterEnd,
 }
 
 impl RequestFailure {
     /// [NAT-37] Returns the error that is sent to the caller.
-    pub(super) fn refusal(&self, subject: &str, is_write: bool) -> Refusal {
+    pub(super) fn refusal(self, subject: &str, is_write: bool) -> Refusal {
         let end = |end: CallEnd, cause: &str| end.refusal(cause, is_write);
         match self {
             Self::Down => end(CallEnd::Undelivered, "the node is not connected to NATS"),
@@ -69,6 +75,19 @@ impl RequestFailure {
                 CallEnd::Late,
                 "the only reply has the form of a JetStream acknowledgment, and may not be from the \
                  service; the operator finds the remedies in `cmtpd status`",
+            ),
+            Self::Overflow => end(
+                CallEnd::Unusable,
+                "the stream arrived faster than it was read; a service avoids that by sending each chunk as a request",
+            ),
+            Self::AcknowledgedStream => end(
+                CallEnd::Unusable,
+                "a message of the stream has the form of a JetStream acknowledgment; the operator must \
+                 set no_ack in JetStream, or accept-acks = true on the route",
+            ),
+            Self::AfterEnd => end(
+                CallEnd::Unusable,
+                "the service sent more after the empty message that ends its stream",
             ),
         }
     }

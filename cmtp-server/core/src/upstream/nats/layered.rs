@@ -60,8 +60,13 @@ impl Layered {
         let envelope = self.envelope(BusKind::REQUEST, chain.head(), frames.clone());
         let guard = CancelGuard { layered: self, head: chain.head(), is_disarmed: false };
         let payload = envelope.to_bytes();
-        let request =
-            Outgoing { subject: call.subject, headers: HeaderMap::new(), payload, is_write };
+        let request = Outgoing {
+            subject: call.subject,
+            headers: HeaderMap::new(),
+            payload,
+            is_write,
+            stream: None,
+        };
         // [NAT-13] The service would reject a second copy of a read, so only the caller can repeat it.
         let response = self.requester.request(request, Instant::now() + call.time_left).await;
         if !matches!(response, Err(RequestFailure::NoReply | RequestFailure::OnlyAcknowledged)) {

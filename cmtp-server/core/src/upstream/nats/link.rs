@@ -5,6 +5,7 @@
 
 mod connection;
 mod health;
+mod inflow;
 mod sender;
 mod task;
 
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(super) use self::inflow::{Chunk, Chunks, Inflow, StreamRequest};
 pub(super) use self::sender::Outgoing;
 use self::sender::{Room, Sender};
 use crate::upstream::nats::BusMetrics;
@@ -172,8 +174,11 @@ impl NatsLink {
             is_write: request.is_write,
             time: Instant::now(),
         };
-        let (pending, reply) =
+        let (mut pending, reply) =
             self.state.replies.register(published).ok_or(RequestFailure::Full)?;
+        if let Some(stream) = request.stream {
+            pending.stream_to(stream.open(&sender));
+        }
         if let Err(failure) = room.publish(request, reply).await {
             pending.withdraw();
             return Err(failure);
@@ -238,6 +243,17 @@ impl SentRequest {
     /// Waits for the next message on the reply subject. Only an acknowledgement is followed by another.
     pub(super) async fn next(&mut self) -> Result<Received, RequestFailure> {
         self.pending.next().await
+    }
+
+    /// Waits for the next message of a stream, starting with its first reply.
+    pub(super) async fn next_chunk(&mut self) -> Result<Chunk, RequestFailure> {
+        let chunks = self.pending.chunks.as_mut().ok_or(RequestFailure::ConnectionLost)?;
+        chunks.recv().await.ok_or(RequestFailure::ConnectionLost)?
+    }
+
+    /// Returns the failure that has followed the last message of a stream so far.
+    pub(super) fn failure_after_end(&mut self) -> Option<RequestFailure> {
+        self.pending.chunks.as_mut()?.try_recv().ok()?.err()
     }
 }
 

@@ -6,6 +6,9 @@ mod error;
 mod headers;
 mod listing;
 mod responders;
+mod stream;
+
+use std::time::Duration;
 
 use async_nats::Message;
 use bytes::Bytes;
@@ -13,12 +16,13 @@ use cmtp_codec::Field;
 use cmtp_codec::http::{ApiName, Headers};
 use cmtp_server_store::refusal::{Refusal, headers_too_large};
 use cmtp_spec::{BusAuth, Status};
-use hyper::header::HeaderMap;
+use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
 use self::caller::groups_header;
+pub(super) use self::error::ReplyError;
 use crate::config::{
     Config, Destination, NamedSubjects, NatsPrefix, RouteConfig, nats_prefixes, nats_subject,
 };
@@ -36,11 +40,11 @@ use crate::upstream::fields::bad;
 use crate::upstream::meters::CallMeters;
 use crate::upstream::nats::Bus;
 use crate::upstream::nats::failure::RequestFailure;
-use crate::upstream::nats::link::Outgoing;
+use crate::upstream::nats::link::{Outgoing, StreamRequest};
 use crate::upstream::nats::plain::api::NatsApi;
-use crate::upstream::nats::plain::error::ReplyError;
 use crate::upstream::nats::plain::headers::NatsHeaders;
 use crate::upstream::nats::plain::responders::Responders;
+use crate::upstream::nats::plain::stream::stated_length;
 use crate::upstream::nats::requester::Requester;
 use crate::upstream::service_error::ErrorResponse;
 use crate::upstream::trace::name_span;
@@ -62,6 +66,7 @@ pub struct Plain {
     passes_groups: bool,
     refusals_have_no_effect: bool,
     body_max: u64,
+    timeout: Duration,
 }
 
 /// The service behind one prefix, or behind a target route. One that works must not hide one that fails.
@@ -84,6 +89,9 @@ struct NatsRequest<'a> {
     replaced: Option<Field>,
     door_user: Option<String>,
     is_of_listener: bool,
+    is_stream: bool,
+    /// Set while the request for a stream awaits its first reply.
+    stream: Option<Box<StreamRequest>>,
     /// [NAT-50] The node's own headers that only some requests have. Their values are one line of ASCII.
     further: Vec<(&'static str, String)>,
 }
@@ -120,6 +128,7 @@ impl Plain {
             passes_groups: route.headers.iter().any(is_groups),
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
             body_max: config.body_max,
+            timeout: route.timeout,
         }
     }
 
@@ -162,6 +171,7 @@ impl Planner for Plain {
         let mut headers = self.headers.request(origin, request.secrets)?;
         let mut needs = Needs::default();
         let mut further = Vec::new();
+        let mut is_stream = false;
         let (upstream, subject, handling) = match &self.api {
             Some(nats) => {
                 let mapped =
@@ -169,6 +179,7 @@ impl Planner for Plain {
                 nats.api.add_headers(&mut headers, request, client_address(request)?)?;
                 needs.readings = Some(mapped.readings);
                 further = mapped.further;
+                is_stream = mapped.is_stream;
                 (&self.upstreams[mapped.prefix], mapped.subject, mapped.handling)
             }
             None => {
@@ -197,6 +208,8 @@ impl Planner for Plain {
             payload,
             door_user: request.door_user.map(str::to_owned),
             is_of_listener: request.is_in_node,
+            is_stream,
+            stream: None,
             further,
         };
         Ok(Plan { needs, ..Plan::new(work, handling) })
@@ -223,7 +236,10 @@ impl Planner for Plain {
 }
 
 impl Work for NatsRequest<'_> {
-    fn run<'a>(mut self: Box<Self>, Context { call, span, via, .. }: Context<'a, '_>) -> Running<'a>
+    fn run<'a>(
+        mut self: Box<Self>,
+        Context { call, budget, span, via, .. }: Context<'a, '_>,
+    ) -> Running<'a>
     where
         Self: 'a,
     {
@@ -247,9 +263,17 @@ impl Work for NatsRequest<'_> {
             }
             let mut extras = Extras::default();
             let metered = self.upstream.meters.as_ref().map(CallMeters::start);
+            if self.is_stream {
+                self.expect_stream(budget);
+            }
             let published = self.publish(call).await;
             let has_reply = published.is_ok();
-            let reply = published.and_then(|it| self.convert(it, call, &mut extras));
+            let reply = match published {
+                Ok(first) if self.is_stream => {
+                    Box::pin(self.read_stream(first, call, budget, &mut extras)).await
+                }
+                published => published.and_then(|it| self.convert(it, call, &mut extras)),
+            };
             if let Some(metered) = metered {
                 let status = reply.as_ref().map_or_else(|it| it.status, |it| it.status);
                 metered.end(has_reply.then_some(status.0));
@@ -307,6 +331,7 @@ impl NatsRequest<'_> {
             headers,
             payload: payload.clone(),
             is_write: call.target.is_write(),
+            stream: self.stream.as_deref(),
         })
     }
 
@@ -321,29 +346,23 @@ impl NatsRequest<'_> {
         let error = ReplyError::of(&message);
         let received = message.headers.unwrap_or_default();
         let fits = message.payload.len() as u64 <= service.body_max;
-        // [NAT-5] A reply above the node's body limit is 502.
-        if !fits && error.is_none() {
-            return Err(Refusal::bad_response(
-                "the service's response exceeds this node's size limit",
-            ));
-        }
         let headers = service.headers.of_service(&received, &self.headers);
-        let passed = service.headers.reply(&headers, call.origin);
-        let mut passed = passed.map_err(|_header| headers_too_large())?;
-        if let Some(NatsApi { api, .. }) = &service.api {
-            if error.is_none() {
-                api.add_values(Status::OK, &headers, Some(&message.payload), &mut passed);
-            }
-            passed.fields.extend(api.named_user(&headers, self.is_of_listener));
-        }
-        let Headers { mut fields, secrets, .. } = passed;
-        fields.extend(self.replaced.clone());
-        fields.extend((!secrets.is_empty()).then(|| secrets.field()));
-        extras.secrets = secrets;
         let Some(error) = error else {
-            let reply = Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) };
-            return check_reply(reply);
+            let length = message.payload.len() as u64;
+            // [NAT-5] A reply above the node's body limit is 502.
+            if !fits {
+                return Err(too_large());
+            }
+            // [NAT-61] An empty reply may state the length of what it describes, as after `HEAD`.
+            if length > 0 && stated_length(&headers).is_some_and(|stated| length < stated) {
+                return Err(Refusal::bad_response(
+                    "the service's reply is shorter than its Content-Length; if it has several \
+                     messages, the operator must list the path under `streams`",
+                ));
+            }
+            return self.success(&headers, Some(message.payload), call, extras);
         };
+        let mut fields = self.fields(self.passed(&headers, call)?, &headers, extras);
         let is_write = call.target.is_write();
         // [NAT-4] The server sets status lines too, so the operator's guarantee does not cover them.
         let is_harmless = service.refusals_have_no_effect && !error.has_status_line;
@@ -361,6 +380,48 @@ impl NatsRequest<'_> {
             is_harmless,
         })?)
     }
+
+    /// Returns the reply that has the service's `headers`. A stream has no `body`.
+    fn success(
+        &self,
+        headers: &HeaderMap,
+        body: Option<Bytes>,
+        call: &Call<'_>,
+        extras: &mut Extras,
+    ) -> Result<Reply, Refusal> {
+        let mut passed = self.passed(headers, call)?;
+        if let Some(NatsApi { api, .. }) = &self.service.api {
+            api.add_values(Status::OK, headers, body.as_deref(), &mut passed);
+        }
+        if body.is_none()
+            && let Some(length) = stated_length(headers)
+        {
+            let pushed = passed.push(CONTENT_LENGTH.as_str(), length.to_string().as_bytes());
+            pushed.map_err(|_header| headers_too_large())?;
+        }
+        let fields = self.fields(passed, headers, extras);
+        check_reply(Reply { fields, body, ..Reply::empty(Status::OK) })
+    }
+
+    fn passed(&self, headers: &HeaderMap, call: &Call<'_>) -> Result<Headers, Refusal> {
+        self.service.headers.reply(headers, call.origin).map_err(|_header| headers_too_large())
+    }
+
+    /// Returns the fields of a reply, and moves its secrets to `extras`.
+    fn fields(&self, passed: Headers, headers: &HeaderMap, extras: &mut Extras) -> Vec<Field> {
+        let Headers { mut fields, secrets, .. } = passed;
+        if let Some(NatsApi { api, .. }) = &self.service.api {
+            fields.extend(api.named_user(headers, self.is_of_listener));
+        }
+        fields.extend(self.replaced.clone());
+        fields.extend((!secrets.is_empty()).then(|| secrets.field()));
+        extras.secrets = secrets;
+        fields
+    }
+}
+
+fn too_large() -> Refusal {
+    Refusal::bad_response("the service's response exceeds this node's size limit")
 }
 
 fn payload_of(call: &Call<'_>) -> Result<Bytes, Refusal> {

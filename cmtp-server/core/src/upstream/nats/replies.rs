@@ -14,6 +14,8 @@ use crate::upstream::nats::BusMetrics;
 use crate::upstream::nats::acknowledgement::Acknowledgement;
 use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::isolation::Subjects;
+use crate::upstream::nats::link::{Chunks, Inflow, may_answer};
+use crate::upstream::nats::troubles::TroubleKind;
 
 /// The table of pending replies, with one slot per request.
 ///
@@ -45,6 +47,10 @@ struct Slot {
     state: SlotState,
     /// The request, until it gets a reply or is denied. It stays after its caller has left.
     unanswered: Option<Published>,
+    /// The request, once it has a reply.
+    answered: Option<Published>,
+    /// The queue for the replies, if they form a stream that is still read.
+    inflow: Option<Box<Inflow>>,
     /// Whether a stream may have acknowledged the request, which then had a subscriber.
     has_acknowledgement: bool,
 }
@@ -54,6 +60,8 @@ enum SlotState {
     Pending(oneshot::Sender<Delivery>),
     /// The reply arrived on this connection.
     Replied(ConnectionId),
+    /// The replies formed a stream, which has not reached its end.
+    Cut,
     /// The request ended before a reply arrived.
     #[default]
     Abandoned,
@@ -94,6 +102,8 @@ pub(super) struct PendingReply {
     replies: Arc<Replies>,
     token: ReplyToken,
     receiver: oneshot::Receiver<Delivery>,
+    /// Set if the replies form a stream.
+    pub(super) chunks: Option<Chunks>,
 }
 
 /// A slot and its generation, encoded as the last token of the reply subject.
@@ -128,8 +138,8 @@ impl Replies {
         subject.starts_with(&self.prefix)
     }
 
-    /// Reserves a slot, and returns it with its reply subject. Returns `None` if `in-flight-max`
-    /// replies are pending.
+    /// Reserves a slot, and returns it with its reply subject. Returns `None` if all slots
+    /// are in use.
     pub(super) fn register(
         self: &Arc<Self>,
         request: Published,
@@ -143,38 +153,65 @@ impl Replies {
             generation: token.generation,
             state: SlotState::Pending(sender),
             unanswered: Some(request),
+            answered: None,
+            inflow: None,
             has_acknowledgement: false,
         };
         let subject = token.subject(&slots.inbox);
         drop(slots);
-        Some((PendingReply { replies: Arc::clone(self), token, receiver }, subject))
+        Some((PendingReply { replies: Arc::clone(self), token, receiver, chunks: None }, subject))
     }
 
     /// [NAT-17] Delivers a reply to its request. Late and duplicate replies are counted and
-    /// dropped.
-    pub(super) fn deliver(&self, message: Message, connection: ConnectionId) {
+    /// dropped. Returns the reply subject of a chunk that no stream takes.
+    pub(super) fn deliver(&self, message: Message, connection: ConnectionId) -> Option<Subject> {
         let token = message.subject.rsplit('.').next().and_then(ReplyToken::parse);
-        let acknowledgement = Acknowledgement::parse(&message);
+        let mut acknowledgement = Acknowledgement::parse(&message);
         let mut slots = self.slots.lock();
         let slot = token.and_then(|token| {
             let slot = slots.all.get_mut(token.slot as usize)?;
-            (slot.generation == token.generation).then_some(slot)
+            let is_cut = matches!(slot.state, SlotState::Cut);
+            (slot.generation == token.generation && !is_cut).then_some(slot)
         });
         let Some(slot) = slot else {
             self.metrics.late.inc();
-            return;
+            return message.reply;
         };
+        let is_stream = slot.inflow.is_some();
+        if let Some(inflow) = &mut slot.inflow {
+            // [NAT-63] Only the request's own connection is known to have had all messages.
+            if inflow.connection() != connection {
+                return None;
+            }
+            if let Err(failure) = inflow.push(&message, acknowledgement.take().is_some()) {
+                if failure == RequestFailure::AfterEnd {
+                    self.warn_of_dropped_reply(slot);
+                }
+                slot.fail(failure);
+                return message.reply;
+            }
+            if !matches!(slot.state, SlotState::Pending(_)) {
+                return None;
+            }
+        }
         if let Some(acknowledgement) = acknowledgement {
             self.metrics.acknowledgements.inc();
-            return slot.acknowledge(Received::Acknowledgement(message, Box::new(acknowledgement)));
+            slot.acknowledge(Received::Acknowledgement(message, Box::new(acknowledgement)));
+            return None;
         }
-        if let Some(request) = slot.unanswered.take()
-            && slot.has_acknowledgement
-        {
-            request.route.is_recorded.store(true, Ordering::Relaxed);
+        if let Some(request) = slot.unanswered.take() {
+            if slot.has_acknowledgement {
+                request.route.is_recorded.store(true, Ordering::Relaxed);
+            }
+            slot.answered = Some(request);
         }
         match std::mem::replace(&mut slot.state, SlotState::Replied(connection)) {
             SlotState::Pending(sender) => {
+                // A service with flow control sends no second chunk that could raise the warning.
+                let reply = message.reply.clone().filter(|it| !is_stream && may_answer(it));
+                if reply.is_some() && !message.payload.is_empty() {
+                    self.warn_of_dropped_reply(slot);
+                }
                 let result = if is_no_responders(&message) && !slot.has_acknowledgement {
                     Err(RequestFailure::NoResponders)
                 } else {
@@ -184,19 +221,37 @@ impl Replies {
                 if sender.send(Delivery { result, next: None }).is_err() {
                     self.metrics.late.inc();
                 }
+                reply
             }
             SlotState::Replied(first) => {
                 slot.state = SlotState::Replied(first);
                 // While two connections overlap, each gets a copy of every reply.
-                if first == connection {
-                    self.metrics.duplicate.inc();
+                if first != connection {
+                    return None;
                 }
+                self.metrics.duplicate.inc();
+                if !message.payload.is_empty() {
+                    self.warn_of_dropped_reply(slot);
+                }
+                message.reply
             }
-            SlotState::Abandoned => {
-                slot.state = SlotState::Abandoned;
+            ended @ (SlotState::Abandoned | SlotState::Cut) => {
+                slot.state = ended;
                 self.metrics.late.inc();
+                message.reply
             }
         }
+    }
+
+    /// [NAT-61] Reports that a caller may have got only a part of a reply.
+    fn warn_of_dropped_reply(&self, slot: &Slot) {
+        let Some(Published { subject, route, .. }) = &slot.answered else { return };
+        let text = format!(
+            "a request on {subject} has further replies, which its caller does not get: the service \
+             replies in chunks (list the path under `streams` of an API, and send one empty message, at \
+             the end), or its instances are not in a queue group"
+        );
+        self.metrics.troubles.warn(TroubleKind::DroppedReply, &route.name, text);
     }
 
     /// Fails the newest unanswered request on a subject that the server has denied.
@@ -246,6 +301,18 @@ impl Replies {
         }
     }
 
+    /// [NAT-63] Cuts the streams of a connection that may have lost a message.
+    pub(super) fn cut_streams(&self, connection: ConnectionId, failure: RequestFailure) {
+        for slot in &mut self.slots.lock().all {
+            if slot.inflow.as_ref().is_some_and(|it| it.connection() == connection && !it.has_ended)
+            {
+                // [NAT-41] One of its chunks may have broken the connection.
+                slot.unanswered = slot.unanswered.take().or_else(|| slot.answered.take());
+                slot.fail(failure);
+            }
+        }
+    }
+
     /// Returns the routes with unanswered requests, in the order of their names. A request that has
     /// ended counts only once.
     pub(super) fn take_suspects(&self) -> Vec<Arc<Subjects>> {
@@ -285,13 +352,19 @@ impl Slot {
         }
     }
 
-    /// Ends the request, if it is pending.
+    /// Ends the request, if it is pending or its stream is unfinished.
     fn fail(&mut self, failure: RequestFailure) {
         match std::mem::take(&mut self.state) {
             SlotState::Pending(sender) => {
                 let _gone = sender.send(Delivery { result: Err(failure), next: None });
             }
             ended => self.state = ended,
+        }
+        if let Some(inflow) =
+            self.inflow.take_if(|it| !it.has_ended || failure == RequestFailure::AfterEnd)
+        {
+            inflow.cut(failure);
+            self.state = SlotState::Cut;
         }
     }
 }
@@ -308,6 +381,14 @@ impl PendingReply {
         result
     }
 
+    /// Makes the replies a stream. The request must not have been published yet.
+    pub(super) fn stream_to(&mut self, (inflow, chunks): (Inflow, Chunks)) {
+        self.chunks = Some(chunks);
+        if let Some(slot) = self.replies.slots.lock().all.get_mut(self.token.slot as usize) {
+            slot.inflow = Some(Box::new(inflow));
+        }
+    }
+
     /// Frees the slot of a request that was not published.
     pub(super) fn withdraw(self) {
         if let Some(slot) = self.replies.slots.lock().all.get_mut(self.token.slot as usize) {
@@ -322,6 +403,9 @@ impl Drop for PendingReply {
         if let Some(slot) = slots.all.get_mut(self.token.slot as usize) {
             if matches!(slot.state, SlotState::Pending(_)) {
                 slot.state = SlotState::Abandoned;
+            }
+            if slot.inflow.take().is_some_and(|it| !it.has_ended) && slot.answered.is_some() {
+                slot.state = SlotState::Cut;
             }
             slots.free.push_back(self.token.slot);
         }
@@ -362,8 +446,8 @@ fn is_no_responders(message: &Message) -> bool {
 /// A server that needs longer to deny a request has missed its pings, and lost the connection.
 const DENIAL_DELAY_MAX: Duration = Duration::from_secs(30);
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// One slot per request in flight.
-const SLOTS: u32 = limits::IN_FLIGHT_MAX as u32;
+/// One slot per request in flight, and per stream, which counts as waiting.
+const SLOTS: u32 = (limits::IN_FLIGHT_MAX + limits::WAITING_MAX) as u32;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -29,7 +29,7 @@ pub(super) struct Requester {
     /// Whether the service replies with envelopes, and so never with an acknowledgement.
     is_layered: bool,
     /// Whether the operator says that an acknowledgement is the reply.
-    accepts_acks: bool,
+    pub(super) accepts_acks: bool,
     /// The requests that have timed out or were denied since the last reply.
     misses: AtomicU32,
 }
@@ -76,6 +76,11 @@ impl Requester {
         }
     }
 
+    /// Returns the name of the route's subjects.
+    pub(super) fn name(&self) -> &str {
+        &self.subjects.name
+    }
+
     /// [NAT-27] Publishes a request once, and waits for the service's reply until `deadline`.
     ///
     /// Dropping the future frees the reply slot. A reply that arrives later is counted and dropped.
@@ -90,6 +95,7 @@ impl Requester {
         // was sent.
         let send_by = started + time_left / 2;
         let original = Original { payload: request.payload.clone(), started, deadline };
+        let stream = request.stream;
         let sending = in_time(|| send_by, self.send(request, send_by));
         let mut sent = sending.await.map_err(|_elapsed| RequestFailure::Stalled)??;
         let mut skipped = Skipped::default();
@@ -99,6 +105,9 @@ impl Requester {
         match reply {
             Ok(Ok(reply)) => {
                 self.count_reply();
+                if let Some(stream) = stream {
+                    *stream.sent.lock() = Some(sent);
+                }
                 Ok(reply)
             }
             Ok(Err(failure @ (RequestFailure::Forbidden | RequestFailure::MaybeForbidden))) => {
@@ -201,7 +210,13 @@ impl Requester {
         }
         let query = async |operation: &'static str, payload: Bytes| {
             let subject = &acknowledgement.subject_of(operation)?;
-            let request = Outgoing { subject, headers: HeaderMap::new(), payload, is_write: false };
+            let request = Outgoing {
+                subject,
+                headers: HeaderMap::new(),
+                payload,
+                is_write: false,
+                stream: None,
+            };
             match self.send(request, original.deadline).await.ok()?.next().await.ok()? {
                 Received::Reply(response) => Some(response.payload),
                 Received::Acknowledgement(..) => None,

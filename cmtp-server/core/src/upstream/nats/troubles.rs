@@ -39,6 +39,10 @@ pub(crate) enum TroubleKind {
     Stream,
     /// A route's requests are delivered, and get no reply.
     Silence,
+    /// A route's requests get further replies, which are dropped.
+    DroppedReply,
+    /// A route's streams stop before their end.
+    Gap,
 }
 
 impl Troubles {

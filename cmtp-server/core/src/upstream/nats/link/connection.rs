@@ -1,6 +1,6 @@
 //! A link's connection to one NATS server.
 
-use std::future::ready;
+use std::future::{poll_fn, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,11 +10,14 @@ use cmtp_bus::{BusServer, BusUrl};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::upstream::nats::failure::RequestFailure;
 use crate::upstream::nats::keys;
 use crate::upstream::nats::link::LinkState;
+use crate::upstream::nats::link::inflow::Answer;
 use crate::upstream::nats::link::sender::Sender;
 use crate::upstream::nats::replies::{ConnectionId, Replies};
 use crate::upstream::nats::server_fault::ServerFault;
@@ -24,6 +27,8 @@ pub(super) struct Connection {
     pub(super) sender: Arc<Sender>,
     pub(super) server: BusServer,
     received: Subscriber,
+    /// The number of messages that were taken from `received` since it was last empty.
+    backlog: usize,
     events: mpsc::UnboundedReceiver<Event>,
     /// Serves key requests on the main link, and inner calls on theirs.
     _server: Option<AbortOnDropHandle<()>>,
@@ -96,20 +101,42 @@ impl Connection {
         }
         let id = ConnectionId(state.connections.fetch_add(1, Ordering::Relaxed));
         let sender = Arc::new(Sender::new(id, client));
-        Ok(Self { sender, server, received, events, _server: task })
+        Ok(Self { sender, server, received, backlog: 0, events, _server: task })
     }
 
     /// Delivers replies until the next event. Returns `None` once the client has closed.
     pub(super) async fn next_event(&mut self, replies: &Replies) -> Option<Event> {
-        loop {
-            tokio::select! {
+        let id = self.sender.id;
+        let event = loop {
+            let next = poll_fn(|context| {
+                let next = self.received.poll_next_unpin(context);
+                if next.is_pending() && has_budget_remaining() {
+                    self.backlog = 0;
+                }
+                next
+            });
+            let message = tokio::select! {
                 // The replies that arrived before a loss still count.
                 biased;
-                Some(message) = self.received.next() => replies.deliver(message, self.sender.id),
-                Some(event) = self.events.recv() => return Some(event),
-                else => return None,
+                Some(message) = next => message,
+                Some(event) = self.events.recv() => break Some(event),
+                else => break None,
+            };
+            if let Some(reply) = replies.deliver(message, id) {
+                drop(Answer::new(&self.sender, Some(reply)));
             }
+            // [NAT-63] The client drops a message only after a full queue. Its event may come after
+            // the end of a stream, or never.
+            self.backlog += 1;
+            if self.backlog == REPLIES_MAX {
+                self.backlog = 0;
+                replies.cut_streams(id, RequestFailure::Overflow);
+            }
+        };
+        if matches!(event, None | Some(Event::Disconnected)) {
+            replies.cut_streams(id, RequestFailure::ConnectionLost);
         }
+        event
     }
 
     /// Subscribes to the current inbox of `replies` in place of the earlier one.
@@ -148,7 +175,7 @@ fn is_rejection(error: &ConnectError) -> bool {
 /// A dead server is detected after three intervals, which is within `service-deadline`.
 const PING_INTERVAL: Duration = Duration::from_secs(8);
 /// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in
-/// flight, only a flood of unsolicited replies fills it. Memory is allocated on demand.
+/// flight, only a flood of unsolicited replies, or of chunks, fills it. Memory is allocated on demand.
 const REPLIES_MAX: usize = 16 * cmtp_spec::limits::IN_FLIGHT_MAX as usize;
 /// Reconnect attempts that the client makes by itself before it closes. Zero would mean no limit.
 ///

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::upstream::nats::failure::RequestFailure;
+use crate::upstream::nats::link::StreamRequest;
 use crate::upstream::nats::replies::ConnectionId;
 
 /// A request that is ready to be published.
@@ -17,9 +18,12 @@ pub(in crate::upstream::nats) struct Outgoing<'a> {
     pub(in crate::upstream::nats) headers: HeaderMap,
     pub(in crate::upstream::nats) payload: Bytes,
     pub(in crate::upstream::nats) is_write: bool,
+    /// Set if the reply is a stream.
+    pub(in crate::upstream::nats) stream: Option<&'a StreamRequest>,
 }
 
 /// The sending side of a connection. Each request holds a reference until it ends.
+#[derive(Debug)]
 pub(super) struct Sender {
     pub(super) id: ConnectionId,
     pub(super) client: Client,

@@ -31,6 +31,8 @@ pub(super) struct Mapped {
     pub(super) further: Vec<(&'static str, String)>,
     pub(super) handling: Handling,
     pub(super) readings: Readings,
+    /// [NAT-62] Whether the path is under `streams`.
+    pub(super) is_stream: bool,
 }
 
 impl NatsApi {
@@ -50,7 +52,7 @@ impl NatsApi {
         &Head { target, origin, length }: &Head<'_>,
         sent: &HeaderMap,
     ) -> Result<Mapped, Refusal> {
-        let ApiSettings { name, reads, .. } = &self.api.settings;
+        let ApiSettings { name, reads, streams, .. } = &self.api.settings;
         let path = path_of(target, origin)?;
         let checked = self.api.check(target, origin, &path, sent)?;
         let query = query(origin)?.filter(|it| !it.is_empty());
@@ -76,14 +78,17 @@ impl NatsApi {
         let mut further = Vec::new();
         further.extend(listed.map(|_| (headers::METHOD, method.to_owned())));
         further.extend(query.map(|it| (headers::QUERY, it.to_owned())));
+        let is_stream = !streams.is_empty() && checked.path.is_listed_read(streams);
         let handling = Handling {
             // [NAT-34]
             dispatch: Some((format!("{} {method} {path}", name.below()), BusAuth::PLAIN)),
             nats_subject: Some(subject.clone()),
+            streams_writes: is_stream,
+            reads_ahead: is_stream,
             ..self.api.handling(target.is_write(), method == "GET")
         };
         let readings = self.api.readings(target, origin, &checked)?;
-        Ok(Mapped { prefix, subject, further, handling, readings })
+        Ok(Mapped { prefix, subject, further, handling, readings, is_stream })
     }
 }
 

@@ -11,7 +11,8 @@ use crate::upstream::nats::{ERROR_CODE, ERROR_TEXT};
 use crate::upstream::service_error::ServiceError;
 
 /// A NATS micro error, or a status line of 400 or more.
-pub(super) struct ReplyError {
+#[derive(Debug)]
+pub(in crate::upstream::nats) struct ReplyError {
     code: String,
     text: String,
     pub(super) has_status_line: bool,
@@ -19,7 +20,7 @@ pub(super) struct ReplyError {
 
 impl ReplyError {
     /// Returns the error in a reply. The headers of a micro error take precedence.
-    pub(super) fn of(message: &Message) -> Option<Self> {
+    pub(in crate::upstream::nats) fn of(message: &Message) -> Option<Self> {
         let header = |name| Some(message.headers.as_ref()?.get(name)?.as_str());
         let status = message.status.map(|it| it.as_u16()).filter(|it| *it >= Status::BAD_REQUEST.0);
         let code = header(ERROR_CODE).map(str::to_owned).or_else(|| Some(status?.to_string()));
