@@ -3,8 +3,9 @@
 //! The auditor reads the node's data once, in order, and reports each violation with the first
 //! affected index. It needs no cooperation from the node and performs no I/O.
 //!
-//! The log is not held in memory. The auditor stores only the tree's latest leaves, the open messages,
-//! one small record per erased message and per minute, and a few bits per entry if calls have gaps.
+//! The log is not held in memory. The auditor stores only the tree's latest leaves, the open messages
+//! with their inner calls, one small record per erased message and per minute, and a few bits per entry
+//! if calls have gaps.
 //!
 //! Start with [`Auditor`].
 
@@ -16,6 +17,7 @@ mod entries;
 mod erased;
 mod finding;
 mod gaps;
+mod inner_calls;
 mod messages;
 mod peer_keys;
 mod period;
@@ -38,6 +40,7 @@ use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::gaps::Gaps;
 pub use crate::audit::gaps::{Calls, GapKind, RecordedSettings};
+pub use crate::audit::inner_calls::TreeFault;
 use crate::audit::messages::Messages;
 use crate::audit::peer_keys::PeerKeys;
 pub use crate::audit::period::Period;

@@ -2,17 +2,26 @@
 //!
 //! An inner call names its [`Parents`] and its outer caller, and a parent lists its [`Children`].
 //! Each `of` function reads a field only from a layer in which no caller or service can set it.
+//! A `Joiner` finds the descendants of a call in a journal.
+
+#[cfg(not(target_arch = "wasm32"))]
+mod joiner;
 
 use std::fmt;
 use std::str::FromStr;
 
-use cmtp_spec::{LayerFlags, Step, binding, limits};
+use cmtp_spec::{EntryFlags, LayerFlags, Step, binding, limits};
 use data_encoding::HEXLOWER;
 
-use crate::chain::Link;
+use crate::chain::{Chain, Link};
 use crate::field::{Field, Name, Private};
 use crate::hash::Digest;
 use crate::http::Door;
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use crate::inner_calls::joiner::WAIT_MAX;
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::inner_calls::joiner::{EndedCall, Joiner};
+use crate::receipt::Entry;
 
 /// An ancestor of an inner call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +44,11 @@ impl Parents {
         admitted(links, binding::PARENTS_FIELD).map(|text| text?.parse())
     }
 
+    /// Returns whether the call with this [`dispatch_hash`] is one of them.
+    pub fn has(&self, dispatch: Digest) -> bool {
+        self.0.iter().any(|parent| parent.dispatch == dispatch)
+    }
+
     /// Returns the private field for an admit layer.
     pub fn field(&self) -> Field {
         field(binding::PARENTS_FIELD, joined(&self.0))
@@ -49,6 +63,28 @@ pub fn for_field(caller: &str) -> Field {
 /// Returns the outer call's user or DID, if `links` begin an inner call and disclose it.
 pub fn outer_caller(links: &[Link]) -> Option<&str> {
     admitted(links, binding::FOR_FIELD)?.ok()
+}
+
+/// Returns the name of the outer call's API, if `links` begin an inner call and disclose it.
+pub fn outer_api(links: &[Link]) -> Option<&str> {
+    Some(admitted(links, binding::PARENTS_FIELD)?.ok()?.split_once(':')?.0)
+}
+
+/// Returns the hash by which inner calls name the message that begins with `links`.
+///
+/// Masked parts must be withheld, because their texts have other hashes.
+pub fn dispatch_hash(links: &[Link]) -> Option<Digest> {
+    let dispatch = links.iter().position(|link| link.step() == Step::DISPATCH)?;
+    let mut chain = Chain::default();
+    for link in &links[..=dispatch] {
+        chain.push(link).ok()?;
+    }
+    Some(chain.head())
+}
+
+/// [INR-31] Returns whether a call with this last entry may have inner calls without listing any.
+pub const fn is_interrupted(entry: &Entry) -> bool {
+    entry.flags.0 & (EntryFlags::OUTCOME_UNKNOWN.0 | EntryFlags::CUT.0) != 0
 }
 
 /// An inner call, as its parent lists it.

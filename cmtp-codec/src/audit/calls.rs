@@ -2,6 +2,7 @@
 
 use cmtp_spec::{FieldIndex, Opcode, Status, Step, binding};
 
+use crate::audit::inner_calls::TreeFacts;
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::http::{ApiName, Door};
@@ -30,6 +31,7 @@ pub(crate) struct CallFacts {
     /// Whether it has a MASKED frame.
     pub(crate) is_masked: bool,
     pub(crate) withheld: WithheldParts,
+    pub(crate) tree: TreeFacts,
 }
 
 /// The parts of a message that the journal has only as hashes, without the masked ones.
@@ -46,6 +48,7 @@ pub(crate) struct WithheldParts {
 impl CallFacts {
     /// Reads the layers of a message's first record.
     pub(crate) fn begin(&mut self, links: &[Link], is_served: bool) {
+        self.tree.begin(links);
         let layers = || links.iter().filter_map(Link::layer);
         let Some(origin) = links.first().and_then(Link::layer) else { return };
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();

@@ -171,7 +171,8 @@ impl Auditor {
         };
         let sound = self.ahead.take_message(logged.index);
         let Self { erased, gaps, summary, .. } = self;
-        let findings = self.messages.push(logged, sealer, sound, Tally { erased, gaps, summary });
+        let tally = Tally { erased, gaps, summary };
+        let findings = self.messages.push(logged, sealer, sound, &self.base, tally);
         self.findings.extend(findings);
     }
 

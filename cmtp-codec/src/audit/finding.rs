@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::audit::inner_calls::TreeFault;
 use crate::hash::Digest;
 use crate::journal::RecordError;
 use crate::key::SignatureError;
@@ -182,6 +183,9 @@ pub enum What {
     /// An outcome ends a message that has no intent, or an intent ends with another entry type.
     #[error("the message has an intent without an outcome, or an outcome without an intent")]
     NoIntent,
+    /// A call and its inner calls disagree.
+    #[error("{0}")]
+    Tree(TreeFault),
     /// Content was erased without a note.
     #[error("the content was erased, but no erasure is recorded")]
     ErasedSilently,
@@ -365,6 +369,7 @@ impl What {
             Self::OtherBeginning => "other-beginning",
             Self::NoOutcome => "no-outcome",
             Self::NoIntent => "no-intent",
+            Self::Tree(_) => "inner-call",
             Self::ErasedSilently => "erased-silently",
             Self::ForgottenSilently => "forgotten-silently",
             Self::NotErased => "not-erased",

@@ -11,13 +11,14 @@ use crate::audit::changes;
 use crate::audit::erased::Erased;
 use crate::audit::finding::{Finding, What};
 use crate::audit::gaps::Gaps;
+use crate::audit::inner_calls::{TreeEntry, Trees};
 use crate::audit::peer_keys::PeerKeys;
 use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::http::Door;
 use crate::journal::{
-    EncryptionKeys, Masked, MaskedCheck, Record, RecordError, read_links, redacted,
+    Base, EncryptionKeys, Masked, MaskedCheck, Record, RecordError, read_links, redacted,
 };
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
@@ -32,6 +33,7 @@ use crate::verify::Verifier;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Messages {
     open: BTreeMap<u64, OpenMessage>,
+    trees: Trees,
 }
 
 #[derive(Clone, Debug)]
@@ -132,6 +134,7 @@ impl Messages {
         logged: &LoggedRecord<'_>,
         context: SealContext<'_>,
         sound: Option<SoundMessage>,
+        base: &Base,
         tally: Tally<'_>,
     ) -> Vec<Finding> {
         let (index, entry, begin) = (logged.index, &logged.record.entry, logged.record.begin);
@@ -158,6 +161,14 @@ impl Messages {
                 tally.gaps.begin(index, entry.time, facts);
             }
         }
+        let is_readable = !open.content_erased && !open.cores_erased;
+        let facts = open.facts().filter(|_| is_readable).map(|it| &it.tree);
+        let pruned_until = tally.summary.pruned.map(|it| it.time);
+        findings.extend(
+            self.trees.push(TreeEntry { index, begin, entry, facts, pruned_until }, |child| {
+                base.is_pruned(child.index) || tally.erased.has(child.index, &child.seal)
+            }),
+        );
         if !entry.ends_message() {
             self.open.insert(begin, open);
             return findings;
@@ -364,6 +375,7 @@ impl MessageCheck {
                 (false, _) => Grade::Unproved,
             };
             self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
+            self.facts.tree.push(&link, self.verifier.chain().head());
             if link.step() == Step::FORWARD && link.is_signed() {
                 self.is_signed_by_forwarder = true;
             } else if number > 0 || !is_from_door {
