@@ -221,7 +221,7 @@ impl fmt::Display for CallHeader {
 }
 
 /// Fields that say nothing about a call's content. The list of layers has them.
-pub(crate) const INTERNAL_FIELDS: [&str; 18] = [
+pub(crate) const INTERNAL_FIELDS: [&str; 19] = [
     "audience",
     "connection-kind",
     "exporter-digest",
@@ -231,6 +231,7 @@ pub(crate) const INTERNAL_FIELDS: [&str; 18] = [
     "policy-digest",
     "target",
     "token-digest",
+    binding::CALLS_FIELD,
     binding::DOOR_CREDENTIAL,
     binding::DOOR_IN_NODE,
     binding::DOOR_USER,

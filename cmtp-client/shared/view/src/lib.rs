@@ -7,6 +7,7 @@
 mod attestation;
 mod body_text;
 mod call;
+mod call_tree;
 mod claim;
 mod conversation;
 #[cfg(not(target_arch = "wasm32"))]
@@ -42,6 +43,7 @@ pub use cmtp_pki::{PkiError, Roots};
 pub use crate::attestation::{Attestation, PeerEvidence};
 pub use crate::body_text::{BodyFormat, BodyPart, BodyText, JoinedEvents, JoinedText, TextGap};
 pub use crate::call::{BodyRun, Call, CallBody, CallHeader};
+pub use crate::call_tree::{CallTree, TreeCall, TreeEvidence};
 pub use crate::claim::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
 };

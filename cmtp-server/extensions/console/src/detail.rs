@@ -13,17 +13,20 @@ use cmtp_view::{
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
+use crate::call_tree::Root;
 use crate::links::Links;
 use crate::lookup::CallLookup;
+use crate::selection::Listed;
 use crate::{json_response, worker};
 
 /// Responds with the call as HTML, and with the places that have `words`.
 pub(super) async fn describe(
     lookup: &CallLookup,
     proof: CallProof,
-    is_open: bool,
+    listed: &Listed,
     words: &[String],
 ) -> Result<Response, Problem> {
+    let is_open = !listed.row.has_ended();
     let account = lookup.entry.account();
     let shown = proof.clone().shown();
     let proof = open_in_turn(account, async move { proof.read(is_open).await }).await?;
@@ -45,7 +48,7 @@ pub(super) async fn describe(
     }
     let mut call = json!({ "words": words, "is_open": is_open });
     let words = words.to_vec();
-    let render = move || -> Result<Value, Problem> {
+    let render = move || -> Result<(Value, Option<Root>), Problem> {
         let texts = texts.map(|(links, _)| links).filter(|it| *it != stored);
         let has_texts = texts.is_some();
         let mut links = texts.unwrap_or(stored);
@@ -53,6 +56,7 @@ pub(super) async fn describe(
         let verify = || evaluate(start.clone(), &Expectations::of_node(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
             let mut replay = exchange.replay.into_inner();
+            let root = Root::of(&replay.message);
             replay.message.links = links;
             // A later download may have a newer checkpoint, and so another hash than the page shows.
             let file = is_small.then(|| SavedFile { name: file_name, digest: Digest::of(&start) });
@@ -63,7 +67,7 @@ pub(super) async fn describe(
             call["matches"] = json!(matches_html(&replay.message.links, &words));
             call["fault"] =
                 json!(matches!(replay.process, ProcessVerdict::Breaks(_)).then_some(BREAKS_RULES));
-            return Ok(call);
+            return Ok((call, root));
         }
         // A write that has no response yet has no sealed layer.
         call["article"] = json!((!links.is_empty()).then(|| unverified_article(&links)));
@@ -73,9 +77,13 @@ pub(super) async fn describe(
             (false, false) => call["note"] = json!(TOO_LARGE),
             (false, true) => call["fault"] = json!(NOT_VERIFIED),
         }
-        Ok(call)
+        Ok((call, None))
     };
-    Ok(json_response(&worker::run_locally(&lookup.entry, render).await??))
+    let (mut call, root) = worker::run_locally(&lookup.entry, render).await??;
+    if let Some(root) = root {
+        call["inner_calls"] = root.describe(lookup, listed).await?;
+    }
+    Ok(json_response(&call))
 }
 
 fn links_of(start: &Bytes) -> Result<Vec<Link>, Problem> {

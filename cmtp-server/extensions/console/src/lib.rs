@@ -19,6 +19,7 @@
 mod ahead;
 mod body;
 mod bundle;
+mod call_tree;
 mod cursor;
 mod detail;
 mod fleet;

@@ -29,7 +29,7 @@ use crate::fleet::Fleet;
 use crate::login::Viewer;
 use crate::missing::MissingNode;
 use crate::notes;
-use crate::query::{Query, View};
+use crate::query::{ProofForm, Query, View};
 use crate::selection::{Own, Selection};
 use crate::source::Source;
 use crate::tab::Tab;
@@ -52,6 +52,8 @@ pub(super) struct CallLookup {
     pub(super) expired_before: Option<u64>,
     /// The result of [`notes::of`].
     pub(super) notes: Arc<[String]>,
+    /// For the page of one call: the APIs whose calls of all users the viewer may list.
+    pub(super) listable_apis: Arc<[String]>,
 }
 
 impl CallLookup {
@@ -120,6 +122,7 @@ impl Console {
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(CallLookup {
             notes: notes::of(&selection, &journal).await.into(),
+            listable_apis: listable_apis(&current, viewer, query).into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(CredentialWatch::new(ended, invalid_credential)),
@@ -180,6 +183,24 @@ impl Console {
             own,
         })
     }
+}
+
+/// [INR-35] Returns the APIs whose inner calls the page of a call may show.
+fn listable_apis(current: &Current, viewer: &Viewer, query: &Query) -> Vec<String> {
+    let is_page = matches!(query.view, View::Proof { form: ProofForm::Page(_), .. });
+    if !is_page || query.is_own || !viewer.is_staff() {
+        return Vec::new();
+    }
+    let may_list = |api: &&ApiName| {
+        let target = target_of(current, &format!("/{api}/calls"));
+        target.and_then(|it| check_permit(current, viewer, &it)).is_ok()
+    };
+    Tab::all(current)
+        .iter()
+        .filter_map(Tab::api)
+        .filter(may_list)
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// Returns the target of the look with this `path`.

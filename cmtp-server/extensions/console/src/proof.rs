@@ -41,7 +41,7 @@ pub(super) async fn download(
     let is_open = !call.row.has_ended();
     let proof = Proofs::default().of(lookup, &call);
     let response = match form {
-        ProofForm::Page(words) => detail::describe(lookup, proof, is_open, words).await,
+        ProofForm::Page(words) => detail::describe(lookup, proof, &call, words).await,
         ProofForm::Link(options) if !is_open || options.starts_with("partial") => {
             as_link(lookup, proof, options, head).await
         }
@@ -125,7 +125,10 @@ async fn find(lookup: &CallLookup, name: CallName) -> Result<Listed, Problem> {
 }
 
 /// Returns the journal that `name` refers to. Another node may list a call before it has archived that.
-async fn source_of(lookup: &CallLookup, name: CallName) -> Result<Option<Source>, Problem> {
+pub(super) async fn source_of(
+    lookup: &CallLookup,
+    name: CallName,
+) -> Result<Option<Source>, Problem> {
     let own = lookup.own_source();
     let Some(number) = name.node.filter(|_| name.node != own.node) else { return Ok(Some(own)) };
     let other = lookup.fleet.as_ref().and_then(|fleet| Some((fleet, fleet.node(number)?)));

@@ -114,9 +114,12 @@ impl TextSearch {
         })
     }
 
-    /// Returns whether any field of the layer has the text.
+    /// Returns whether any field of the layer has the text, except for the outer caller of an inner call.
     pub fn is_in_fields(&self, link: &Link) -> bool {
-        let mut fields = link.layer().into_iter().flat_map(Layer::fields);
+        let fields = link.layer().into_iter().flat_map(Layer::fields);
+        // [INR-36]
+        let is_admit = link.step() == Step::ADMIT;
+        let mut fields = fields.filter(|it| !(is_admit && it.name.is(binding::FOR_FIELD)));
         fields.any(|field| self.find_in_field(field, &field.value) == Hit::Match)
     }
 

@@ -16,7 +16,26 @@ import { address } from "./view.js";
  * @property {boolean} masked
  * @property {string | null} [fault]
  * @property {string} [note]
+ * @property {InnerCalls | null} [inner_calls]
  * @property {{ name: string, base64: string } | null} [file] The proof whose hash the article shows.
+ */
+
+/**
+ * @typedef {object} InnerCalls
+ * @property {string} summary
+ * @property {string | null} fault
+ * @property {TreeRow[]} calls The call, and then each inner call after its parent.
+ */
+/**
+ * @typedef {object} TreeRow
+ * @property {number} depth
+ * @property {string} state
+ * @property {number | null} first_entry
+ * @property {string | null} id
+ * @property {string | null} api
+ * @property {string | null} request
+ * @property {number | null} status
+ * @property {string | null} user
  */
 
 /**
@@ -49,6 +68,7 @@ export async function showCall(api, { call, of: user, filters }, formats, signal
     /** @type {Detail} */
     const detail = await response.json();
     const article = articleOf(detail, api, response.headers.get("cmtp-trace"));
+    if (detail.inner_calls) article.querySelector(".columns")?.before(treeOf(detail.inner_calls, call));
     if (detail.is_open) return show(article, sealedPart);
     for (const body of ["request", "response"]) {
       const card = article.querySelector(`.${body}:has(.body):not(:has(.absent.open))`);
@@ -102,6 +122,27 @@ function articleOf(detail, api, trace) {
   if (detail.note) article.prepend(make("p", { className: "note open" }, detail.note));
   if (detail.fault) article.prepend(make("p", { className: "note bad" }, detail.fault));
   return article;
+}
+
+/**
+ * @param {InnerCalls} tree
+ * @param {string} name The name of the call, which in a fleet ends with its node.
+ */
+function treeOf({ summary, fault, calls }, name) {
+  const node = name.split(".").slice(2);
+  const line = (/** @type {TreeRow} */ { depth, state, first_entry, id, api, request, status, user }) => {
+    const call = [id, first_entry, ...node].join(".");
+    const href = `#/${api}?${new URLSearchParams({ call, of: user ?? "" })}`;
+    const item = request === null
+      ? make("li", { className: "absent" }, state.replace("-", " "))
+      : make("li", {}, make("a", { href }, make("bdi", {}, request)), ` ${status || "open"} · ${user}${state === "confirmed" ? "" : ` · ${state}`}`);
+    item.style.marginLeft = `${1.5 * (depth - 1)}em`;
+    return item;
+  };
+  const inner = calls.slice(1);
+  return make("section", { className: "card inner-calls" }, make("h2", {}, summary),
+    ...(fault ? [make("p", { className: "note bad" }, sentence(fault))] : []),
+    ...(inner.some(it => it.state !== "not-shown") ? [make("ul", {}, ...inner.map(line))] : []));
 }
 
 /**

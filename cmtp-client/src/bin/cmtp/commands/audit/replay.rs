@@ -1,5 +1,6 @@
 //! `cmtp audit replay`.
 
+use std::cell::OnceCell;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -8,8 +9,9 @@ use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::{Executed, execute, open_journal};
 use cmtp_client::{Existing, write_whole};
+use cmtp_client_audit::find_inner_calls;
 use cmtp_spec::limits;
-use cmtp_view::{Exchange, evaluate};
+use cmtp_view::{CallTree, Exchange, TreeCall, TreeEvidence, evaluate};
 use serde_json::json;
 
 use crate::commands::contract::with_stack;
@@ -29,6 +31,11 @@ use crate::terminal;
 ///   cmtp audit replay *.cmtp --all --pin did:key:z6Mk… --key-list archive/key-list | less
 ///   cmtp audit replay response.cmtp --html response.html
 ///   cmtp audit show ~/.local/share/cmtpd 17 --save message.cmtp && cmtp audit replay message.cmtp
+///
+/// A call with inner calls ends with their tree. It has those in the other files, or with --archive all
+/// of them. The exit code is 4 if one is missing from the archive or swapped.
+///
+///   cmtp audit replay order.cmtp --archive audit --keys audit.keys
 ///
 /// --execute runs a contract write again on the code and rows in the node's archive, and reports
 /// the first difference. It trusts the archive's earlier entries; `cmtp audit verify --execute`
@@ -56,8 +63,8 @@ pub(crate) struct Replay {
     /// Run the contract again, and compare the response and the changes.
     #[arg(long, requires = "archive", conflicts_with_all = ["all", "html"])]
     execute: bool,
-    /// Archive from `cmtp audit export`, or a node's data directory, for --execute.
-    #[arg(long, value_name = "DIR", requires = "execute")]
+    /// Archive from `cmtp audit export`, or a node's data directory, for inner calls and --execute.
+    #[arg(long, value_name = "DIR", conflicts_with = "html")]
     archive: Option<PathBuf>,
     /// File with the keys of the archive's records.
     #[arg(long, value_name = "FILE", requires = "archive")]
@@ -72,16 +79,17 @@ impl Replay {
         if self.html.is_some() && self.files.len() > 1 {
             return Err(anyhow!("--html writes the page of one proof; pass one file").into());
         }
-        verify::each_file(&self.files, self.format, |file| self.replay(file, color))
+        let calls = OnceCell::new();
+        verify::each_file(&self.files, self.format, |file| self.replay(file, &calls, color))
     }
 
-    fn replay(&self, file: &str, color: ColorChoice) -> Outcome {
+    fn replay(&self, file: &str, calls: &OnceCell<Vec<TreeCall>>, color: ColorChoice) -> Outcome {
         let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
         let (expected, pin) = self.nodes.choose(&self.nodes.expectations(&bytes)?, file, &bytes);
         let report = evaluate(bytes.clone(), &expected);
         self.nodes.check_signer(&report)?;
         let authentic = verify::authentic(&report, pin).map_err(|it| it.about(file.to_owned()));
-        if let Some(archive) = &self.archive {
+        if let Some(archive) = self.archive.as_ref().filter(|_| self.execute) {
             let replay = &authentic?.replay;
             let journal = open_journal(archive, self.keys.clone()).map_err(Failure::usage)?;
             return with_stack(|| match execute(replay, journal) {
@@ -90,9 +98,18 @@ impl Replay {
                 Err(error) => Err(Failure::usage(error)),
             });
         }
+        let shown = report.valid().filter(|_| self.html.is_none());
+        let tree = shown.map(|exchange| self.tree(exchange, calls)).transpose()?.flatten();
+        let fault = tree.as_ref().and_then(CallTree::fault);
         if self.format.json {
             let mut view = display::json(&report, pin);
             view["file"] = json!(file);
+            if let Some(tree) = &tree {
+                view["inner_calls"] = tree.json();
+            }
+            if fault.is_some() {
+                view["verdict"] = json!(INVALID);
+            }
             terminal::write_json(&view)?;
         } else if let Some(exchange) = &report.exchange {
             // The steps of a file that is not authentic are shown before the error.
@@ -101,7 +118,48 @@ impl Replay {
                 None => self.print_steps(exchange, color)?,
             }
         }
-        authentic.map(|_| Exit::Success)
+        if let Some(tree) = tree.filter(|_| !self.format.json) {
+            let verdict = if fault.is_some() { INVALID } else { report.verdict.name() };
+            terminal::write_line(&format!(
+                "{}verdict  {verdict}, with {}",
+                tree.text(),
+                tree.summary()
+            ))?;
+        }
+        match fault {
+            Some(fault) => Err(Failure::invalid(anyhow!(fault)).about(file.to_owned())),
+            None => authentic.map(|_| Exit::Success),
+        }
+    }
+
+    /// Returns the tree of a call that has inner calls. `calls` caches those of all files.
+    fn tree(
+        &self,
+        exchange: &Exchange,
+        calls: &OnceCell<Vec<TreeCall>>,
+    ) -> Outcome<Option<CallTree>> {
+        let message = &exchange.replay.message;
+        let root = TreeCall::of(message);
+        let mut evidence = TreeEvidence::default();
+        if let Some(archive) = &self.archive {
+            let journal = open_journal(archive, self.keys.clone()).map_err(Failure::usage)?;
+            evidence = find_inner_calls(message, exchange.node, journal).map_err(Failure::usage)?;
+        }
+        if self.files.len() > 1 && root.as_parent().is_some() {
+            let all = || self.files.iter().filter_map(|file| self.authentic_call(file)).collect();
+            evidence.calls.extend_from_slice(calls.get_or_init(all));
+        }
+        Ok(CallTree::new(&root, &evidence))
+    }
+
+    /// Reads a file ahead of its own replay, which reports any error. A pipe can be read only once.
+    fn authentic_call(&self, file: &str) -> Option<TreeCall> {
+        let file = Some(file).filter(|it| Path::new(it).is_file())?;
+        let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX).ok()?);
+        let (expected, _) = self.nodes.choose(&self.nodes.expectations(&bytes).ok()?, file, &bytes);
+        let report = evaluate(bytes.clone(), &expected);
+        let exchange = report.valid().filter(|_| report.verdict.is_success())?;
+        Some(TreeCall::of(&exchange.replay.message))
     }
 
     fn print_executed(&self, executed: Executed) -> Outcome {
@@ -165,5 +223,6 @@ fn proceed() -> bool {
     matches!(read, Ok(1..)) && !line.trim().eq_ignore_ascii_case("q")
 }
 
+const INVALID: &str = "invalid";
 const TRUSTED: &str =
     "earlier entries were trusted, not executed; `cmtp audit verify --execute` checks them";
