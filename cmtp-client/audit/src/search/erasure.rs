@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use cmtp_codec::inner_calls::{outer_api, outer_caller};
 use cmtp_spec::Opcode;
 use cmtp_view::SearchGap;
 
@@ -35,9 +36,16 @@ impl ErasureMatch {
     ) -> Self {
         let mut elements = request.target.as_deref().unwrap_or_default().split(':');
         let is_service = elements.next().is_some_and(|it| it.trim_end_matches('W') == "0xS");
-        let own_api = elements.next().filter(|_| is_service);
         let is_erased =
             |user: &str| filter.user.as_deref() == Some(user) || credentials.contains(user);
+        // [INR-34] An inner call counts as a call of its outer caller, at that caller's API.
+        let outer = outer_caller(&request.links);
+        let is_for_user = outer.is_some_and(is_erased);
+        let is_for_caller = outer.is_some() && outer == filter.caller.as_deref();
+        let own_api = match is_for_user || is_for_caller {
+            true => outer_api(&request.links),
+            false => elements.next().filter(|_| is_service),
+        };
         let look = request.look();
         let is_in_scope = match &look {
             // [LOK-9]
@@ -49,8 +57,11 @@ impl ErasureMatch {
             return Self::Other;
         }
         let mut filter = Cow::Borrowed(filter);
-        if look.is_some() {
+        if look.is_some() || is_for_user {
             filter.to_mut().user = None;
+        }
+        if is_for_caller {
+            filter.to_mut().caller = None;
         }
         if let Some(credential) = request.user().filter(|it| credentials.contains(it)) {
             filter.to_mut().user = Some(credential);

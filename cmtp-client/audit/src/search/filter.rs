@@ -5,6 +5,7 @@ use clap::builder::NonEmptyStringValueParser;
 use cmtp_base::clock::Micros;
 use cmtp_base::text::{self, BadPattern, BadTime};
 use cmtp_codec::http::ApiName;
+use cmtp_codec::inner_calls::outer_caller;
 use cmtp_codec::{Fqmn, PatternError, PublicKey};
 use cmtp_spec::Status;
 use cmtp_view::{Extent, value};
@@ -177,6 +178,10 @@ impl Filter {
         // The API may still name the user. An erasure also selects calls without a name, and looks.
         let is_unnamed = request.attribution().is_some_and(|it| it.identified.is_none())
             || request.look().is_some();
+        // An erasure also selects an inner call by its outer caller.
+        if outer_caller(&request.links).is_some() {
+            return false;
+        }
         let checks = [Self::matches_caller, Self::matches_peer];
         checks.into_iter().any(|check| check(self, request) == Some(false))
             || !is_unnamed && self.matches_user(request) == Some(false)

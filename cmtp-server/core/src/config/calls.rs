@@ -88,6 +88,10 @@ fn fault(config: &Config, route: &RouteConfig, api: &ApiSettings) -> Option<&'st
             _ if config.issuers.iter().any(|it| it.name == binding::SERVICE_SOURCE) => {
                 "the users of inner calls are service/API; rename the [[issuer]] named service"
             }
+            _ if api.checks_credentials => {
+                "with auth = \"api\", the node does not know whom an inner call is for, so no erasure \
+                 could find it; remove one of the two keys"
+            }
             None => "an item names an API that has no route; add a route with that `api`",
             Some(child) if api_of(child).is_some_and(|it| it.checks_credentials) => {
                 "an item names an API with auth = \"api\", whose credentials the node does not have"
@@ -158,6 +162,7 @@ mod tests {
             shop("api = 'shop'", "target = '0xS:shop'", "only a route with `api`"),
             shop("api = 'shop'", "api = 'shop.v1'", "without a dot"),
             stock("'\nto", "'\nauth = 'api'\nto", "auth = \"api\""),
+            shop("'\nto", "'\nauth = 'api'\nto", "no erasure"),
             stock("shopstock", "shop", "within the prefix"),
             stock("shopstock", "shop.stock", "within the prefix"),
             stock("to = 'nats:shopstock'", "paths = { '/a' = 'nats:shop.a' }", "within the prefix"),

@@ -1,5 +1,6 @@
 //! [FLT-11] The execution of a fleet's erasure orders in the node's own journal.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ struct Matches {
     /// Their first entries.
     selected: Vec<u64>,
     /// The last entries of those that could not be searched.
-    unsearched: Vec<u64>,
+    unsearched: BTreeSet<u64>,
     /// The first damage, which may hide further ones.
     damage: Option<String>,
 }
@@ -103,6 +104,7 @@ impl Node {
                 continue;
             }
             unsearched.retain(|entry| !order.has_searched(&did, *entry));
+            let unsearched = Vec::from_iter(unsearched);
             let done =
                 Done { messages, unsearched, entries: self.pipeline.ledger.journal.entries() };
             fleet.state.lock().erased.insert(id.to_string(), done);
@@ -203,8 +205,12 @@ impl Matches {
     fn add(&mut self, found: impl IntoIterator<Item = Found>) {
         for Found { request, is_unsearched, .. } in found {
             match is_unsearched {
-                true => self.unsearched.push(request.index),
-                false => self.selected.push(request.begin),
+                true => _ = self.unsearched.insert(request.index),
+                false => {
+                    // An inner call may be selected later, with its ancestor.
+                    self.unsearched.remove(&request.index);
+                    self.selected.push(request.begin);
+                }
             }
         }
     }

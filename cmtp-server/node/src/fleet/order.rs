@@ -6,6 +6,7 @@ use cmtp_client_audit::archive::{Archive, ArchiveError};
 use cmtp_client_audit::record_links;
 use cmtp_client_audit::search::Filter;
 use cmtp_codec::http::{ApiName, Attribution, ConsoleRequest, DoorUser};
+use cmtp_codec::inner_calls::{outer_api, outer_caller};
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Digest, Link, PublicKey};
@@ -183,6 +184,14 @@ impl Selection {
             return orders
                 .iter()
                 .position(|it| look.is_call_of(|user| it.selects(user), it.api.as_deref()));
+        }
+        // [INR-34] The outer call may have no entry.
+        if let Some(user) = outer_caller(&links) {
+            let api = outer_api(&links);
+            let outer = orders.iter().position(|it| it.selects(user) && it.covers(api));
+            if outer.is_some() {
+                return outer;
+            }
         }
         let api = ApiName::in_origin(origin);
         let find = |user: &str| orders.iter().position(|it| it.selects(user) && it.covers(api));

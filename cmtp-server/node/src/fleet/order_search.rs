@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use cmtp_client_audit::search::{Content, ErasureMatch, Filter, Request, Scan};
-use cmtp_codec::journal::Record;
+use cmtp_client_audit::search::{Content, ErasureMatch, Filter, Names, Request, Scan};
+use cmtp_codec::inner_calls::{EndedCall, Joiner, Parents, dispatch_hash};
+use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::{Digest, Link};
+use cmtp_spec::{Opcode, binding};
 
 use crate::fleet::{Order, Selection};
 
@@ -19,7 +22,17 @@ pub struct OrderSearch<'a> {
     selected: BTreeSet<u64>,
     /// The entries of the messages that have not ended, by their first.
     open: BTreeMap<u64, Vec<u64>>,
+    /// The calls to APIs that have not ended, by their first entry.
+    calls: BTreeMap<u64, ApiCall>,
+    joiner: Joiner<Option<Found>>,
     returns_masked: bool,
+}
+
+/// The place of a call in a tree of inner calls.
+struct ApiCall {
+    dispatch: Option<Digest>,
+    /// For an inner call: its ancestors, and its request without content.
+    inner: Option<(Parents, Request)>,
 }
 
 /// A message that the order selects, or may select.
@@ -44,6 +57,8 @@ impl<'a> OrderSearch<'a> {
             selection: Selection::default(),
             selected: BTreeSet::new(),
             open: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            joiner: Joiner::default(),
             returns_masked: false,
         }
     }
@@ -54,8 +69,9 @@ impl<'a> OrderSearch<'a> {
         Self { returns_masked: true, ..self }
     }
 
-    /// Reads the next record, and returns the message that it ends.
-    pub fn push(&mut self, index: u64, record: &Record) -> Option<Found> {
+    /// Reads the next record, and returns the message that it ends, after that message's inner calls.
+    pub fn push(&mut self, index: u64, record: &Record) -> Vec<Found> {
+        self.joiner.push(record.begin, &record.entry);
         if self.order.filter.is_none()
             && self.selection.push(slice::from_ref(self.order), index, record).is_some()
         {
@@ -63,19 +79,40 @@ impl<'a> OrderSearch<'a> {
         }
         let request = self.scan.push(index, record, || false);
         if !record.entry.is_of_message() {
-            return None;
+            return Vec::new();
+        }
+        if record.begin == index {
+            self.calls.extend(ApiCall::of(index, record).map(|call| (index, call)));
         }
         if !record.entry.ends_message() {
             self.open.entry(record.begin).or_default().push(index);
-            return None;
+            return Vec::new();
         }
         let earlier = self.open.remove(&record.begin).unwrap_or_default();
-        self.decide(request?, earlier)
+        let own = request.and_then(|request| self.decide(request, earlier.clone()));
+        let Some(ApiCall { dispatch, inner }) = self.calls.remove(&record.begin) else {
+            return Vec::from_iter(own);
+        };
+        let (parents, request) = inner.unzip();
+        let call =
+            EndedCall { begin: record.begin, index, message_id: record.entry.message_id, parents };
+        let found = request.map(|mut request| {
+            request.index = index;
+            Found { request, earlier, is_unsearched: false, is_masked: false }
+        });
+        let is_selected = own.as_ref().is_some_and(|it| !it.is_unsearched);
+        // [INR-34]
+        let added = self.joiner.erase(call, is_selected, || dispatch, || found);
+        let mut added = Vec::from_iter(added.into_iter().flatten());
+        if added.last().is_none_or(|it| it.request.index != index) {
+            added.extend(own);
+        }
+        added
     }
 
-    /// Returns the first entry of the oldest message that has not ended.
+    /// Returns the first entry of the oldest message that has not ended, or that an ancestor may still select.
     pub fn first_open(&self) -> Option<u64> {
-        self.open.keys().next().copied()
+        self.open.keys().copied().take(1).chain(self.joiner.first_held()).min()
     }
 
     /// Returns the messages that have not ended.
@@ -104,5 +141,123 @@ impl<'a> OrderSearch<'a> {
             ErasureMatch::Masked | ErasureMatch::OwnRecord | ErasureMatch::Other => return None,
         };
         Some(Found { request, earlier, is_unsearched, is_masked: result == ErasureMatch::Masked })
+    }
+}
+
+impl ApiCall {
+    /// Reads a message's first record. Returns `None` unless that can be a parent or an inner call.
+    fn of(index: u64, record: &Record) -> Option<Self> {
+        if !matches!(record.entry.opcode, Opcode::S | Opcode::SW) {
+            return None;
+        }
+        let links = read_links(record.hidden.content(&record.entry.seal)?, 0).ok()?;
+        let inner = Parents::of(&links).and_then(Result::ok).map(|parents| {
+            let mut request = Request::new(index, record, &Names::default(), Content::Readable);
+            // The layers share the memory of the whole record, and a plan needs only the sender.
+            request.name = request.sender();
+            request.links = Vec::new();
+            (parents, request)
+        });
+        let is_on_nats = |link: &Link| {
+            link.layer().is_some_and(|it| it.literal(binding::NATS_SUBJECT).is_some())
+        };
+        let dispatch = links.iter().any(is_on_nats).then(|| dispatch_hash(&links)).flatten();
+        (inner.is_some() || dispatch.is_some()).then_some(Self { dispatch, inner })
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test that panics has failed")]
+mod tests {
+    use bytes::BytesMut;
+    use cmtp_client_audit::search::TargetPattern;
+    use cmtp_codec::inner_calls::{Parent, for_field};
+    use cmtp_codec::journal::{EncryptionKeys, Hidden};
+    use cmtp_codec::{Entry, Field, Layer, PublicKey, Salt};
+    use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, Step};
+
+    use super::*;
+    use crate::fleet::OrderFilter;
+
+    const ID: [u8; 16] = 0x01a0_c435_f000_7000_8000_0000_0000_0001_u128.to_be_bytes();
+
+    /// Returns the layers of a read of `target`, which may be an inner call of `shop` for a user.
+    fn read(target: &str, inner: Option<(&[Link], &str)>) -> Vec<Link> {
+        let salt = Salt([1; 16]);
+        let layer = |step| Layer::new(step, PublicKey([7; 32]), 1, salt);
+        let origin = layer(Step::ORIGIN)
+            .with_public(Field::bytes(FieldIndex::MESSAGE_ID, ID.to_vec()))
+            .with_public(Field::key(FieldIndex::AUDIENCE, PublicKey([7; 32])))
+            .with_public(Field::bytes(FieldIndex::TARGET, target.to_owned()))
+            .with_public(Field::number(FieldIndex::NOT_AFTER, 2));
+        let mut admit =
+            layer(Step::ADMIT).with_public(Field::new(binding::DOOR_IN_NODE, "true").unwrap());
+        if let Some((parent, user)) = inner {
+            let dispatch = dispatch_hash(parent).unwrap();
+            let parents =
+                Parents(vec![Parent { api: "shop".to_owned(), message_id: ID, dispatch }]);
+            admit = admit.with_private(salt, parents.field()).with_private(salt, for_field(user));
+        }
+        let dispatch = layer(Step::DISPATCH)
+            .with_public(Field::new(binding::NATS_SUBJECT, target.to_owned()).unwrap());
+        vec![origin.into(), admit.into(), dispatch.into()]
+    }
+
+    fn record(begin: u64, links: &[Link]) -> Record {
+        let mut frames = BytesMut::new();
+        links.iter().for_each(|link| link.encode(&mut frames));
+        let entry = Entry {
+            entry_type: EntryType::EXCHANGE,
+            opcode: Opcode::S,
+            flags: EntryFlags(0),
+            status: Status::OK,
+            layers: 3,
+            time: 1,
+            message_id: ID,
+            seal: Digest::ZERO,
+        };
+        let keys = EncryptionKeys([1; EncryptionKeys::LENGTH]);
+        Record { entry, begin, hidden: Hidden::hide(keys, &[], &frames, &entry.seal).unwrap() }
+    }
+
+    /// [INR-34]
+    #[test]
+    fn an_order_selects_descendants_first_and_the_orphans_of_its_user() {
+        let [list, other, lost] =
+            ["list", "other", "lost"].map(|it| read(&format!("0xS:shop:{it}"), None));
+        let journal = [
+            read("0xS:stock:count", Some((&list, "api_key/ada"))),
+            read("0xS:stock:count", Some((&other, "api_key/bob"))),
+            read("0xS:stock:count", Some((&lost, "api_key/ada"))),
+            other,
+            list,
+        ];
+        let mut by_target = Filter::default();
+        by_target.target = vec![TargetPattern::parse("shop:list").unwrap()];
+        let mut by_user = Filter::default();
+        by_user.user = Some("api_key/ada".to_owned());
+        by_user.since = Some(1);
+        for (user, filter, api, expected) in [
+            (None, Some(&by_target), None, &[0, 4][..]),
+            (None, Some(&by_user), Some("shop"), &[0, 2]),
+            (Some("api_key/ada"), None, Some("shop"), &[0, 2]),
+            (Some("api_key/ada"), None, Some("stock"), &[]),
+        ] {
+            let order = Order {
+                salt: String::new(),
+                user: user.map(str::to_owned),
+                filter: filter.and_then(OrderFilter::of),
+                api: api.map(str::to_owned),
+                credentials: BTreeSet::new(),
+                nodes: Vec::new(),
+                searched: Vec::new(),
+                ends: Vec::new(),
+            };
+            let filter = order.filter();
+            let mut search = OrderSearch::new(&order, &filter);
+            let found =
+                (0..).zip(&journal).flat_map(|(index, it)| search.push(index, &record(index, it)));
+            assert_eq!(Vec::from_iter(found.map(|it| it.request.index)), expected, "{order:?}");
+        }
     }
 }

@@ -276,7 +276,7 @@ impl NodeConnection for Operator {
     }
 }
 
-fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String {
+fn describe(Erased { seal, erased, entries, noted, again, inner_calls, .. }: &Erased) -> String {
     let entries = match &entries[..] {
         [first, .., last] if entries.len() > ENTRIES_SHOWN => {
             format!("{first} to {last} ({} of them)", entries.len())
@@ -284,7 +284,12 @@ fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> Stri
         _ => entries.iter().map(u64::to_string).collect::<Vec<_>>().join(", "),
     };
     let before = if *again { " before" } else { "" };
-    format!("{erased}{before}: {seal}, entries {entries}; recorded in entry {noted}")
+    let inner = match inner_calls.len() {
+        0 => String::new(),
+        1 => ", and its inner call".to_owned(),
+        count => format!(", and its {count} inner calls"),
+    };
+    format!("{erased}{before}: {seal}, entries {entries}{inner}; recorded in entry {noted}")
 }
 
 /// [ERA-11] Returns a further line for a forwarded message, and nothing for any other.

@@ -6,6 +6,7 @@ mod downloads;
 mod erasure;
 mod filters;
 mod gaps;
+mod inner_calls;
 mod lists;
 mod live;
 mod operation;

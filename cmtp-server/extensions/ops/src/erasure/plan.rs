@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_client_audit::search::UserCredentials;
-use cmtp_codec::Digest;
 use cmtp_codec::display::{PrintableJson, printable};
 use cmtp_codec::http::ConsoleRequest;
+use cmtp_codec::inner_calls::{EndedCall, Joiner, Parents, outer_api};
 use cmtp_codec::journal::{Degree, MaskedDigest};
+use cmtp_codec::{Digest, Link};
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_server_node::replica::is_importing;
 use cmtp_server_store::journal::{
     JournalEntry, JournalFault, JournalFaultKind, Layers, Scope, inspect,
 };
 use cmtp_server_store::node_keys::NodeKeys;
-use cmtp_spec::EntryType;
+use cmtp_spec::{EntryType, FieldIndex};
 use serde_json::{Value, json};
 
 use crate::erasure::Erasure;
@@ -141,9 +142,11 @@ impl<'a> Plan<'a> {
         let person = subject.person_name();
         let mut key_names = Vec::new();
         let mut config = None;
+        let mut joiner = Joiner::default();
         let check = inspect(journal, node, &scope, search, |entry, mention| {
             erasure.program.reads(Some(entry.index));
             plan.last_time = entry.entry.time;
+            joiner.push(entry.begin, &entry.entry);
             if entry.entry.is_of_message() && entry.entry.ends_message() {
                 unfinished.remove(&entry.begin);
             } else if entry.entry.is_of_message() {
@@ -175,7 +178,9 @@ impl<'a> Plan<'a> {
             if let Some(sender) = sender {
                 plan.senders.entry(sender.clone()).or_default().push(entry.index);
             }
-            let is_owned = sender.is_some() || subject.owns(&exchange, &contracts);
+            let is_owned = sender.is_some()
+                || subject.outer_api(&message.links).is_some()
+                || subject.owns(&exchange, &contracts);
             let is_listed = is_owned || plan.is_mention(entry.index, &exchange, &mention);
             let is_erased = is_owned || is_listed && with_mentions;
             if !is_erased && subject.may_cover(&exchange) {
@@ -188,12 +193,9 @@ impl<'a> Plan<'a> {
             plan.track(&exchange, is_erased);
             names.learn(entry, &exchange, subject, is_listed);
             if is_owned {
-                match exchange.message.origin().and_then(ConsoleRequest::of).zip(subject.user_id())
-                {
-                    Some((look, user)) => plan.apis.extend(look.apis_of(user).map(str::to_owned)),
-                    None => plan.apis.extend(exchange.api().map(str::to_owned)),
-                }
+                plan.add_apis(&exchange);
             }
+            plan.add_descendants(&mut joiner, entry, &exchange, is_erased);
             if is_listed {
                 let list = if is_erased { &mut plan.messages } else { &mut plan.mentions };
                 let target = exchange.target;
@@ -234,6 +236,7 @@ impl<'a> Plan<'a> {
         let (owned, same_name) = names.select();
         plan.messages.extend(owned);
         if with_mentions { &mut plan.messages } else { &mut plan.mentions }.extend(same_name);
+        plan.drop_erased_from_kept();
         if let Some(earlier) = earlier {
             plan.messages.splice(..0, earlier.messages.iter().cloned());
             plan.messages.sort_by_key(|it| it.entry);
@@ -241,6 +244,41 @@ impl<'a> Plan<'a> {
             plan.apis.extend(earlier.apis.iter().cloned());
         }
         Ok(plan)
+    }
+
+    /// Adds the APIs at which the subject made this call.
+    fn add_apis(&mut self, exchange: &RecordedExchange<'_>) {
+        let message = exchange.message;
+        match message.origin().and_then(ConsoleRequest::of).zip(self.subject.user_id()) {
+            Some((look, user)) => self.apis.extend(look.apis_of(user).map(str::to_owned)),
+            None => {
+                let api = outer_api(&message.links).or_else(|| exchange.api());
+                self.apis.extend(api.map(str::to_owned));
+            }
+        }
+    }
+
+    /// [INR-34] Adds the inner calls that are erased with the message at `entry`, or that message if it is one.
+    fn add_descendants(
+        &mut self,
+        joiner: &mut Joiner<Selected>,
+        entry: &JournalEntry,
+        exchange: &RecordedExchange<'_>,
+        is_erased: bool,
+    ) {
+        let links = &exchange.message.links;
+        if !links.iter().any(|link| link.http_subject().is_some()) && outer_api(links).is_none() {
+            return;
+        }
+        let call = EndedCall {
+            begin: entry.begin,
+            index: entry.index,
+            message_id: entry.entry.message_id,
+            parents: Parents::of(links).and_then(Result::ok),
+        };
+        let seal = entry.entry.seal;
+        let selected = || Selected { entry: entry.index, seal, target: exchange.target.clone() };
+        self.messages.extend(joiner.erase(call, is_erased, || dispatch_hash(links), selected));
     }
 
     /// Returns whether the message at `entry` mentions the subject, and lists it if that is unknown.
@@ -254,6 +292,14 @@ impl<'a> Plan<'a> {
             self.add_unsearched(entry, exchange, reason);
         }
         matches!(mention, Mention::Found)
+    }
+
+    /// An inner call is listed as kept until its ancestor ends.
+    fn drop_erased_from_kept(&mut self) {
+        let erased = BTreeSet::from_iter(self.messages.iter().map(|it| it.entry));
+        self.mentions.retain(|it| !erased.contains(&it.entry));
+        self.unsearched.retain(|it| !erased.contains(&it.entry));
+        self.masked.retain(|entry| !erased.contains(entry));
     }
 
     /// Lists the message at `entry` once, with its first reason.
@@ -462,6 +508,13 @@ impl<'a> Plan<'a> {
             Owner::Other
         }
     }
+}
+
+/// Returns the hash of an API's dispatch layer. It relies on `head`, because the earlier layers have masked texts.
+fn dispatch_hash(links: &[Link]) -> Option<Digest> {
+    let (number, link) = (0..).zip(links).find(|(_, link)| link.http_subject().is_some())?;
+    let layer = link.layer()?;
+    Some(layer.core(number, layer.digest(FieldIndex::HEAD)?).hash())
 }
 
 fn by_target(messages: &[Selected]) -> BTreeMap<&str, usize> {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use cmtp_client_audit::search::Filter;
 use cmtp_codec::http::{ApiName, ApiPath, Attribution, ConsoleRequest, DoorUser};
+use cmtp_codec::inner_calls::{outer_api, outer_caller};
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
@@ -161,6 +162,19 @@ impl Subject {
             && exchange.api().is_some_and(|api| ApiName::in_target(above) == Some(api))
             && message.links.iter().any(|link| link.http_subject().is_some())
             && path.is_some_and(|path| ApiPath::parse(path).is_err())
+    }
+
+    /// [INR-34] Returns the outer call's API if `links` begin an inner call for the subject. That call may
+    /// have no entry.
+    pub(super) fn outer_api<'a>(&self, links: &'a [Link]) -> Option<&'a str> {
+        let caller = outer_caller(links)?;
+        outer_api(links).filter(|outer| match &self.kind {
+            Kind::Person(_, dids) => dids.iter().any(|did| did == caller),
+            Kind::User { api, .. } => {
+                caller == self.text && api.as_ref().is_none_or(|it| it.as_str() == *outer)
+            }
+            _ => false,
+        })
     }
 
     /// [ERA-10] Returns whether the message belongs to the subject by its structure.

@@ -260,6 +260,7 @@ impl Fleet {
             }
         };
         plan.add(node, search.finish());
+        plan.drop_erased_from_kept();
         plan.last_times.push((listed.did, last_time));
         let name = &listed.name;
         if !is_whole {
@@ -285,6 +286,14 @@ impl Fleet {
 }
 
 impl ErasurePlan {
+    /// An inner call is listed as kept until its ancestor ends.
+    fn drop_erased_from_kept(&mut self) {
+        let name = |it: &PlannedMessage| format!("{}/{}", it.node, it.entry);
+        let erased = BTreeSet::from_iter(self.messages.iter().map(name));
+        self.unsearched.retain(|it| !erased.contains(&name(it)));
+        self.masked.retain(|it| !erased.contains(it));
+    }
+
     fn add(&mut self, node: u32, found: impl IntoIterator<Item = Found>) {
         for Found { request, is_unsearched, is_masked, .. } in found {
             if is_masked {

@@ -270,18 +270,27 @@ impl<'a> RetiredNode<'a> {
         let filter = order.filter_at(&self.listed.did);
         let mut search = OrderSearch::new(order, &filter);
         let mut unsearched = BTreeSet::new();
-        let mut take = |Found { request, earlier, is_unsearched, .. }| {
-            if is_unsearched {
-                unsearched.insert(request.index);
-                return None;
+        // Returns the entries of the selected messages, without `current`.
+        let mut take = |found: Vec<Found>, current: Option<u64>| {
+            let mut entries: Option<Vec<u64>> = None;
+            for Found { request, earlier, is_unsearched, .. } in found {
+                if is_unsearched {
+                    unsearched.insert(request.index);
+                    continue;
+                }
+                unsearched.remove(&request.index);
+                erasing.1 += 1;
+                let last = current.filter(|it| *it != request.index).map(|_| request.index);
+                entries.get_or_insert_default().extend(earlier.into_iter().chain(last));
             }
-            erasing.1 += 1;
-            Some(earlier)
+            entries
         };
-        let select = |_: &mut Selection, index, record: &Record| take(search.push(index, record)?);
+        let select = |_: &mut Selection, index, record: &Record| {
+            take(search.push(index, record), Some(index))
+        };
         let stop = self.run(&mut pass, u64::MAX, deadline, select)?;
         if stop == Stop::End {
-            self.destroy(search.finish().into_iter().filter_map(take).flatten().collect())?;
+            self.destroy(take(search.finish(), None).unwrap_or_default())?;
         } else {
             // A search can't be stored, so the next one reads again what this one still needs.
             let needs_names = !filter.member.is_empty() || filter.peer.is_some();

@@ -1,10 +1,11 @@
 //! Erasure of messages: writes a note, then destroys the keys. See `cmtp-spec/spec/17-journal.md`,
 //! section Erasure.
 
+mod inner_calls;
 mod peer;
 mod request;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
@@ -75,6 +76,9 @@ pub struct Erased {
     /// The message id in hexadecimal, which identifies that copy. Present only with `peer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_id: Option<String>,
+    /// The first entries of its inner calls, which were erased before it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inner_calls: Vec<u64>,
 }
 
 impl Eraser {
@@ -95,8 +99,8 @@ impl Eraser {
         Self { cluster, ..self }
     }
 
-    /// Erases messages, with one result for each name. Fails as a whole if the journal or the index
-    /// fails.
+    /// Erases messages and their inner calls, with one result for each name. Fails as a whole if the
+    /// journal or the index fails.
     pub async fn erase(
         &self,
         names: Vec<Named>,
@@ -139,6 +143,8 @@ struct NotedMessage {
     is_new: bool,
     /// The other node of a forwarded message.
     peer: Option<PublicKey>,
+    /// The first entries of its descendants.
+    inner_calls: Vec<u64>,
 }
 
 /// An erasure note that was just written.
@@ -152,6 +158,8 @@ struct NewNote {
 enum NoteError {
     /// This registered name depends on the message.
     Name(String),
+    /// The inner call that begins at this entry has none.
+    InnerCall(u64),
     Journal(JournalError),
 }
 
@@ -163,12 +171,13 @@ impl EraserInner {
     ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
         let _guard = self.lock.lock().await;
         let inner = Arc::clone(&self);
+        let count = names.len();
         let noting = blocking(&self.journal, move |_| inner.note_all(&names, degree));
         let noted = noting.await.map_err(FindError::Io)??;
         // [ERA-1] The entry is durable before a key is destroyed.
         let pieces = noted.iter().flatten().flat_map(|it| &it.message.pieces);
         let destroyed = self.destroy(pieces, degree).await?;
-        let finish = |NotedMessage { message, note, is_new, peer }| {
+        let finish = |NotedMessage { message, note, is_new, peer, inner_calls }| {
             let FoundMessage { pieces, last, noted } = message;
             let done = noted.iter().filter(|(_, noted)| *noted <= degree).map(|(index, _)| *index);
             Pending::done(self.state.rows().index(), done.chain(is_new.then_some(note)));
@@ -183,9 +192,12 @@ impl EraserInner {
                 unconfirmed: Vec::new(),
                 peer: peer.map(|peer| peer.to_string()),
                 message_id: peer.map(|_| HEXLOWER.encode(&last.message_id)),
+                inner_calls,
             }
         };
-        Ok(noted.into_iter().map(|it| it.map(finish)).collect())
+        let mut results = Vec::from_iter(noted.into_iter().map(|it| it.map(finish)));
+        results.truncate(count);
+        Ok(results)
     }
 
     /// Destroys the keys of entries whose rows are removed. Returns those that had one, in
@@ -205,32 +217,74 @@ impl EraserInner {
     }
 
     /// Finds the named messages and writes the notes that they lack. Blocks on the disk.
+    ///
+    /// The results for `names` precede those for their other descendants.
     fn note_all(
         &self,
         names: &[Named],
         degree: Degree,
     ) -> Result<Vec<Result<NotedMessage, EraseError>>, EraseError> {
-        let found = self.journal.find_messages(names).map_err(FindError::Io)?;
-        let old_note = |found: &FoundMessage| {
-            found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0)
-        };
-        let new = found.iter().flatten().filter(|it| old_note(it).is_none());
-        let notes = self.note(&new.map(|it| (it.first(), it)).collect(), degree);
+        let mut found = self.journal.find_messages(names).map_err(FindError::Io)?;
+        let descendants =
+            inner_calls::find(&self.journal, found.iter().flatten()).map_err(FindError::Io)?;
+        let mut others = BTreeSet::from_iter(descendants.values().flatten().copied());
+        found.iter().flatten().for_each(|it| _ = others.remove(&it.first()));
+        if !others.is_empty() {
+            let others = Vec::from_iter(others.into_iter().map(Named::Entry));
+            found.extend(self.journal.find_messages(&others).map_err(FindError::Io)?);
+        }
+        let messages = BTreeMap::from_iter(found.iter().flatten().map(|it| (it.first(), it)));
+        let notes = self.note_descendants_first(&messages, &descendants, degree);
         names::drop_hints(self.state.rows().index()).map_err(FindError::Io)?;
         let notes = notes?;
         let noted = found.into_iter().map(|found| {
             let message = found?;
-            match (old_note(&message), notes.get(&message.first())) {
-                (Some(note), _) => Ok(NotedMessage { message, note, is_new: false, peer: None }),
+            let inner_calls = descendants.get(&message.first()).cloned().unwrap_or_default();
+            match (old_note(&message, degree), notes.get(&message.first())) {
+                (Some(note), _) => {
+                    Ok(NotedMessage { message, note, is_new: false, peer: None, inner_calls })
+                }
                 (None, Some(&Ok(NewNote { entry, peer }))) => {
-                    Ok(NotedMessage { message, note: entry, is_new: true, peer })
+                    Ok(NotedMessage { message, note: entry, is_new: true, peer, inner_calls })
                 }
                 (None, Some(Err(NoteError::Name(name)))) => Err(EraseError::Name(name.clone())),
+                (None, Some(Err(NoteError::InnerCall(entry)))) => {
+                    Err(EraseError::InnerCall(*entry))
+                }
                 (None, Some(Err(NoteError::Journal(error)))) => Err(EraseError::Journal(*error)),
                 (None, None) => Err(EraseError::Journal(JournalError::Failed)),
             }
         });
         Ok(noted.collect())
+    }
+
+    /// [INR-34] Writes the notes that `messages` lack. A call gets none before all of its descendants have
+    /// theirs, because only its content leads to them.
+    fn note_descendants_first(
+        &self,
+        messages: &BTreeMap<u64, &FoundMessage>,
+        descendants: &BTreeMap<u64, Vec<u64>>,
+        degree: Degree,
+    ) -> Result<HashMap<u64, Result<NewNote, NoteError>>, EraseError> {
+        let below = BTreeSet::from_iter(descendants.values().flatten().copied());
+        let new = messages.iter().filter(|(_, it)| old_note(it, degree).is_none());
+        let (inner, mut outer): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            new.map(|(first, it)| (*first, *it)).partition(|(first, _)| below.contains(first));
+        let mut notes = self.note(&inner, degree)?;
+        for (parent, calls) in descendants {
+            let has_note = |first: &u64| match notes.get(first) {
+                Some(note) => note.is_ok(),
+                None => messages.contains_key(first) && !inner.contains_key(first),
+            };
+            let left = calls.iter().copied().find(|first| !has_note(first));
+            if let Some(left) = left
+                && outer.remove(parent).is_some()
+            {
+                notes.insert(*parent, Err(NoteError::InnerCall(left)));
+            }
+        }
+        notes.extend(self.note(&outer, degree)?);
+        Ok(notes)
     }
 
     /// Writes an erasure note for each message, and drops its values from memory. Blocks on the
@@ -329,6 +383,11 @@ impl EraserInner {
     }
 }
 
+/// Returns the entry of an earlier note that erases the message to at least `degree`.
+fn old_note(found: &FoundMessage, degree: Degree) -> Option<u64> {
+    found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0)
+}
+
 /// Returns the caller and L_0 of a write that claims its id, as long as that id can be retried.
 fn claimed_write(found: &FoundMessage, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
     let may_be_sent = writes::expiry(&found.last.message_id) >= clock::now();
@@ -362,6 +421,11 @@ pub enum EraseError {
         "the name {0} rests on this message; its owner has to release it first: cmtp name release"
     )]
     Name(String),
+    /// The inner call that begins at this entry has not ended, or its note can't be written.
+    #[error(
+        "its inner call at entry {0} must be erased first, and can't be yet; repeat the command"
+    )]
+    InnerCall(u64),
     /// The note was written, but some keys are not destroyed yet.
     #[error(
         "the erasure is recorded, but its keys are not destroyed yet: {0}; repeat the command, or restart the node"
@@ -403,7 +467,7 @@ impl EraseError {
             | Self::Degree(_)
             | Self::Name(_) => Status::BAD_REQUEST,
             Self::Destroy(_) | Self::Journal(JournalError::Full) => Status::STORAGE_FULL,
-            Self::Journal(JournalError::NoDescriptor) => Status::UNAVAILABLE,
+            Self::Journal(JournalError::NoDescriptor) | Self::InnerCall(_) => Status::UNAVAILABLE,
             _ => Status::INTERNAL_ERROR,
         };
         Refusal::new(status, self.to_string())
