@@ -106,7 +106,7 @@ func (s *shop) watch(request micro.Request, call cmtp.Caller) {
 
 // send waits until the node has room for a chunk. It returns false if the stream is over.
 func (s *shop) send(request micro.Request, chunk []byte) bool {
-	reply, err := s.nats.Request(request.Reply(), chunk, 30*time.Second)
+	reply, err := s.nats.Request(request.Reply(), chunk, 2*time.Minute)
 	return err == nil && reply.Header.Get(micro.ErrorCodeHeader) == ""
 }
 
