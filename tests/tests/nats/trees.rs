@@ -71,7 +71,7 @@ enum Fault {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_inner_write_has_an_entry_and_no_parent_denies_it() {
-    // [JRN-2] [NAT-37]
+    // [JRN-2] [INR-11] [INR-13] [INR-14] [INR-17] [INR-18] [INR-31]
     let seed: u64 = size_from("CMTP_SEED", 0x5eed_7ee5, 0x5eed_7ee5);
     let rounds = size_from("CMTP_ROUNDS", 0, 32).max(FAULTS.len());
     println!("seed {seed}");
