@@ -227,8 +227,11 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
         ("shop", &[Data(ACKNOWLEDGEMENT), Data("a"), End], ["502", "502 unknown", "502 unknown"]),
         ("brief", &[Data("a")], ["504 cut a", "502 cut unknown a", "504 unknown"]),
     ];
-    let forms: [(&str, fn(&str) -> Request); 3] =
-        [("read", read), ("write", streamed_write), ("write", collected_write)];
+    let forms = [
+        ("read", read as fn(&str) -> Request),
+        ("write", streamed_write),
+        ("write", collected_write),
+    ];
     let cases = table.iter().flat_map(|(api, steps, all)| {
         forms.into_iter().zip(all).map(move |(form, expected)| (api, steps, form, expected))
     });
@@ -317,8 +320,19 @@ async fn without_streams_the_first_reply_counts_and_a_second_is_a_warning() {
     let serve =
         async |request: Message| shop.is_accepted(&request.reply.unwrap(), "a".into()).await;
     let call = shop.connection.call(read("shop:plain:waits"));
-    assert!(!shop.exchange("shop.plain.waits", call, serve).await.1);
+    let (answer, is_accepted) = shop.exchange("shop.plain.waits", call, serve).await;
+    assert_eq!((summary(&answer.unwrap()).as_str(), is_accepted), ("502", false));
     until("the status", async || status().contains("shop.plain.waits")).await;
+
+    // [NAT-63] Two instances without a queue group have two inboxes, or at least send two ends.
+    let (stream, request) = shop.open("shop.read.mixed", read("shop:read:mixed")).await;
+    shop.send(&request, &[Accepted("b")]).await;
+    let other = async_nats::connect(&server.url).await.unwrap();
+    other.publish_with_reply(request.reply.unwrap(), "_INBOX.other.1", "b".into()).await.unwrap();
+    other.flush().await.unwrap();
+    assert!(finish(stream, |_| ()).await.cut_because().unwrap().contains("two instances"));
+    shop.scripted("shop.read.ends", read("shop:read:ends"), &[Data("a"), End, End]).await;
+    until("the status", async || status().contains("shop.read.ends")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,23 +340,20 @@ async fn the_node_answers_a_chunk_only_on_the_inbox_of_a_service() {
     // [NAT-60]
     let server = NatsServer::start();
     let shop = Shop::start(&server).await;
-    let (stream, request) = shop.open("shop.read.a", read("shop:read:a")).await;
     let (other, other_request) = shop.open("shop.read.b", read("shop:read:b")).await;
-    let reply = request.reply.clone().unwrap();
     let mut orders = shop.client.subscribe("orders.create").await.unwrap();
     // An answer on the other stream's reply subject would end that stream.
-    let forbidden = [Subject::from("orders.create"), other_request.reply.clone().unwrap()];
-    let send_forbidden = async || {
-        for subject in forbidden.clone() {
-            shop.client.publish_with_reply(reply.clone(), subject, "b".into()).await.unwrap();
-        }
-    };
-    send_forbidden().await;
-    shop.send(&request, &[Accepted("c"), End]).await;
-    assert!(!finish(stream, |_| ()).await.is_cut());
-    // [NAT-65]
-    send_forbidden().await;
-    assert!(!shop.is_accepted(&reply, "d".into()).await);
+    for subject in [Subject::from("orders.create"), other_request.reply.clone().unwrap()] {
+        let (stream, request) = shop.open("shop.read.a", read("shop:read:a")).await;
+        let reply = request.reply.clone().unwrap();
+        let chunk = || shop.client.publish_with_reply(reply.clone(), subject.clone(), "b".into());
+        chunk().await.unwrap();
+        shop.send(&request, &[End]).await;
+        assert!(!finish(stream, |_| ()).await.is_cut());
+        // [NAT-65]
+        chunk().await.unwrap();
+        assert!(!shop.is_accepted(&reply, "c".into()).await);
+    }
     assert!(orders.next().now_or_never().is_none());
     shop.send(&other_request, &[Accepted("e"), End]).await;
     assert!(finish(other, |_| ()).await.is_success());

@@ -33,8 +33,8 @@ pub(super) enum RequestFailure {
     Overflow,
     /// A stream has a message that may be a chunk, or an acknowledgement.
     AcknowledgedStream,
-    /// A stream has a message after its end.
-    AfterEnd,
+    /// A stream has a message after its end, or chunks from two clients.
+    Mixed,
 }
 
 impl RequestFailure {
@@ -85,9 +85,9 @@ impl RequestFailure {
                 "a message of the stream has the form of a JetStream acknowledgment; the operator must \
                  set no_ack in JetStream, or accept-acks = true on the route",
             ),
-            Self::AfterEnd => end(
+            Self::Mixed => end(
                 CallEnd::Unusable,
-                "the service sent more after the empty message that ends its stream",
+                "the stream has a message after its end, or messages from two instances of the service",
             ),
         }
     }

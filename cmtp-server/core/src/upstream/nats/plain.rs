@@ -40,7 +40,7 @@ use crate::upstream::fields::bad;
 use crate::upstream::meters::CallMeters;
 use crate::upstream::nats::Bus;
 use crate::upstream::nats::failure::RequestFailure;
-use crate::upstream::nats::link::{Outgoing, StreamRequest};
+use crate::upstream::nats::link::{Outgoing, StreamRequest, may_answer};
 use crate::upstream::nats::plain::api::NatsApi;
 use crate::upstream::nats::plain::headers::NatsHeaders;
 use crate::upstream::nats::plain::responders::Responders;
@@ -354,10 +354,11 @@ impl NatsRequest<'_> {
                 return Err(too_large());
             }
             // [NAT-61] An empty reply may state the length of what it describes, as after `HEAD`.
-            if length > 0 && stated_length(&headers).is_some_and(|stated| length < stated) {
+            let is_short = stated_length(&headers).is_some_and(|stated| length < stated);
+            if length > 0 && (is_short || message.reply.is_some_and(|it| may_answer(&it))) {
                 return Err(Refusal::bad_response(
-                    "the service's reply is shorter than its Content-Length; if it has several \
-                     messages, the operator must list the path under `streams`",
+                    "the service's reply is shorter than its Content-Length, or asks for flow control; \
+                     if it has several messages, the operator must list the path under `streams`",
                 ));
             }
             return self.success(&headers, Some(message.payload), call, extras);

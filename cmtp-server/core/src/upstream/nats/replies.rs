@@ -51,6 +51,8 @@ struct Slot {
     answered: Option<Published>,
     /// The queue for the replies, if they form a stream that is still read.
     inflow: Option<Box<Inflow>>,
+    /// Whether the replies formed a stream that has ended without an error.
+    is_whole_stream: bool,
     /// Whether a stream may have acknowledged the request, which then had a subscriber.
     has_acknowledgement: bool,
 }
@@ -155,6 +157,7 @@ impl Replies {
             unanswered: Some(request),
             answered: None,
             inflow: None,
+            is_whole_stream: false,
             has_acknowledgement: false,
         };
         let subject = token.subject(&slots.inbox);
@@ -184,7 +187,7 @@ impl Replies {
                 return None;
             }
             if let Err(failure) = inflow.push(&message, acknowledgement.take().is_some()) {
-                if failure == RequestFailure::AfterEnd {
+                if failure == RequestFailure::Mixed {
                     self.warn_of_dropped_reply(slot);
                 }
                 slot.fail(failure);
@@ -230,7 +233,7 @@ impl Replies {
                     return None;
                 }
                 self.metrics.duplicate.inc();
-                if !message.payload.is_empty() {
+                if !message.payload.is_empty() || slot.is_whole_stream {
                     self.warn_of_dropped_reply(slot);
                 }
                 message.reply
@@ -247,7 +250,7 @@ impl Replies {
     fn warn_of_dropped_reply(&self, slot: &Slot) {
         let Some(Published { subject, route, .. }) = &slot.answered else { return };
         let text = format!(
-            "a request on {subject} has further replies, which its caller does not get: the service \
+            "a request on {subject} has further replies, so its response may be wrong: the service \
              replies in chunks (list the path under `streams` of an API, and send one empty message, at \
              the end), or its instances are not in a queue group"
         );
@@ -307,7 +310,9 @@ impl Replies {
             if slot.inflow.as_ref().is_some_and(|it| it.connection() == connection && !it.has_ended)
             {
                 // [NAT-41] One of its chunks may have broken the connection.
-                slot.unanswered = slot.unanswered.take().or_else(|| slot.answered.take());
+                if failure == RequestFailure::ConnectionLost && slot.answered.is_some() {
+                    slot.unanswered = slot.answered.take();
+                }
                 slot.fail(failure);
             }
         }
@@ -361,7 +366,7 @@ impl Slot {
             ended => self.state = ended,
         }
         if let Some(inflow) =
-            self.inflow.take_if(|it| !it.has_ended || failure == RequestFailure::AfterEnd)
+            self.inflow.take_if(|it| !it.has_ended || failure == RequestFailure::Mixed)
         {
             inflow.cut(failure);
             self.state = SlotState::Cut;
@@ -404,8 +409,13 @@ impl Drop for PendingReply {
             if matches!(slot.state, SlotState::Pending(_)) {
                 slot.state = SlotState::Abandoned;
             }
-            if slot.inflow.take().is_some_and(|it| !it.has_ended) && slot.answered.is_some() {
-                slot.state = SlotState::Cut;
+            if let Some(inflow) = slot.inflow.take()
+                && slot.answered.is_some()
+            {
+                slot.is_whole_stream = inflow.has_ended && !inflow.has_error;
+                if !slot.is_whole_stream {
+                    slot.state = SlotState::Cut;
+                }
             }
             slots.free.push_back(self.token.slot);
         }

@@ -27,8 +27,8 @@ pub(super) struct Connection {
     pub(super) sender: Arc<Sender>,
     pub(super) server: BusServer,
     received: Subscriber,
-    /// The number of messages that were taken from `received` since it was last empty.
-    backlog: usize,
+    /// A lower bound for the number of the client's messages that no longer wait in `received`.
+    handled: u64,
     events: mpsc::UnboundedReceiver<Event>,
     /// Serves key requests on the main link, and inner calls on theirs.
     _server: Option<AbortOnDropHandle<()>>,
@@ -101,17 +101,20 @@ impl Connection {
         }
         let id = ConnectionId(state.connections.fetch_add(1, Ordering::Relaxed));
         let sender = Arc::new(Sender::new(id, client));
-        Ok(Self { sender, server, received, backlog: 0, events, _server: task })
+        Ok(Self { sender, server, received, handled: 0, events, _server: task })
     }
 
     /// Delivers replies until the next event. Returns `None` once the client has closed.
     pub(super) async fn next_event(&mut self, replies: &Replies) -> Option<Event> {
         let id = self.sender.id;
+        let statistics = self.sender.client.statistics();
+        let arrived = || statistics.in_messages.load(Ordering::Relaxed);
         let event = loop {
             let next = poll_fn(|context| {
+                let before = arrived();
                 let next = self.received.poll_next_unpin(context);
                 if next.is_pending() && has_budget_remaining() {
-                    self.backlog = 0;
+                    self.handled = before;
                 }
                 next
             });
@@ -125,11 +128,13 @@ impl Connection {
             if let Some(reply) = replies.deliver(message, id) {
                 drop(Answer::new(&self.sender, Some(reply)));
             }
-            // [NAT-63] The client drops a message only after a full queue. Its event may come after
-            // the end of a stream, or never.
-            self.backlog += 1;
-            if self.backlog == REPLIES_MAX {
-                self.backlog = 0;
+            // [NAT-63] The client drops a message only if its queue is full. Its event may come after
+            // the end of a stream, or never. A whole queue precedes the gap, so this check is in time.
+            self.handled += 1;
+            if self.handled.is_multiple_of(BACKLOG_INTERVAL)
+                && arrived().saturating_sub(self.handled) + 2 * BACKLOG_INTERVAL
+                    >= REPLIES_MAX as u64
+            {
                 replies.cut_streams(id, RequestFailure::Overflow);
             }
         };
@@ -177,6 +182,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(8);
 /// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in
 /// flight, only a flood of unsolicited replies, or of chunks, fills it. Memory is allocated on demand.
 const REPLIES_MAX: usize = 16 * cmtp_spec::limits::IN_FLIGHT_MAX as usize;
+/// Messages between two checks whether that queue is nearly full.
+const BACKLOG_INTERVAL: u64 = 1024;
 /// Reconnect attempts that the client makes by itself before it closes. Zero would mean no limit.
 ///
 /// [NAT-27] It discards its write buffer then, so it sends nothing twice.

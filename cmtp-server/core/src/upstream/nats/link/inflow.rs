@@ -41,6 +41,9 @@ pub(in crate::upstream::nats) struct Inflow {
     /// The number of times that the client had connected when the request was sent.
     connects: u64,
     pub(in crate::upstream::nats) has_ended: bool,
+    pub(in crate::upstream::nats) has_error: bool,
+    /// The reply subject of the first chunk with flow control. Another instance has another inbox.
+    first_reply: Option<Subject>,
 }
 
 /// The reader's end of the queue. A failure follows the chunks that arrived before it.
@@ -75,6 +78,8 @@ impl StreamRequest {
             sender: Arc::clone(sender),
             connects: connects_of(sender),
             has_ended: false,
+            has_error: false,
+            first_reply: None,
         };
         (inflow, receiver)
     }
@@ -94,11 +99,14 @@ impl Inflow {
         let error = ReplyError::of(message).map(Box::new);
         let is_empty = message.payload.is_empty();
         if self.has_ended {
-            return if is_empty && error.is_none() {
-                Ok(())
-            } else {
-                Err(RequestFailure::AfterEnd)
-            };
+            // A service may send its usual end after an error.
+            return if self.has_error { Ok(()) } else { Err(RequestFailure::Mixed) };
+        }
+        if let Some(reply) = &message.reply {
+            let first = self.first_reply.get_or_insert_with(|| reply.clone());
+            if inbox_of(first) != inbox_of(reply) {
+                return Err(RequestFailure::Mixed);
+            }
         }
         // The client's event may follow the messages of its next connection.
         if connects_of(&self.sender) != self.connects {
@@ -113,6 +121,7 @@ impl Inflow {
         let mut payload = Bytes::new();
         if is_empty || error.is_some() {
             self.has_ended = true;
+            self.has_error = error.is_some();
         } else {
             let bytes = message.payload.len() + CHUNK_OVERHEAD;
             let wanted = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.room_max);
@@ -161,6 +170,10 @@ impl Drop for Answer {
         // If the client's queue is full, the service's own timeout ends its wait.
         let _published = unconstrained(publishing).now_or_never();
     }
+}
+
+fn inbox_of(reply: &str) -> Option<&str> {
+    Some(reply.rsplit_once('.')?.0)
 }
 
 fn connects_of(sender: &Sender) -> u64 {

@@ -67,7 +67,7 @@ impl NatsRequest<'_> {
         let received = first.headers.unwrap_or_default();
         let mut headers = service.headers.of_service(&received, &self.headers);
         let is_write = call.target.is_write();
-        let mut reader = ChunkReader {
+        let reader = ChunkReader {
             sent,
             subject: self.subject.clone(),
             route: requester.name().to_owned(),
@@ -157,8 +157,8 @@ impl ChunkReader {
     fn stall(&self) -> Refusal {
         let text = format!(
             "a stream on {} was cut after timeout-ms without a message: the service has stopped, it \
-             sends no empty message at the end, or allow_responses in its NATS permissions lets it \
-             reply only once",
+             sends no empty message at the end, allow_responses in its NATS permissions lets it reply \
+             only once, or the node may not publish to its inbox",
             self.subject
         );
         self.troubles.warn(TroubleKind::Gap, &self.route, text);
