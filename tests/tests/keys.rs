@@ -206,6 +206,16 @@ async fn a_token_of_a_replaced_key_is_valid_until_expiry_unless_the_key_was_stol
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_call_after_a_theft_was_declared_has_the_new_layer_key() {
+    let node = Node::start("[log]\ninterval-ms = 50");
+    let connection = Caller::new(&node).connect().await;
+    let stolen = in_use(&connection).await;
+    let printed = keys(&node, &["rotate", "--use", "layer", "--now"]);
+    let response = connection.call(request("0xS:echo")).await.unwrap();
+    assert_ne!(response.replay().message.seal.key, stolen, "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stolen_layer_key_is_retired_and_its_earlier_seals_stay_valid() {
     // [NKY-3] [NKY-6]
     let node = Node::start("[log]\ninterval-ms = 50");

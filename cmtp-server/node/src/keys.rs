@@ -7,12 +7,15 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use cmtp_client_audit::{Journal, Next, RecordKeys};
 use cmtp_codec::{Digest, KeyList, Mark, Verified};
-use cmtp_server_core::config::LOG;
+use cmtp_server_core::config::{JOURNAL, LOG};
 use cmtp_server_store::clock::{Micros, micros};
+use cmtp_server_store::journal::is_in_use;
 use cmtp_server_store::keys::moment;
 use cmtp_server_store::log::{LogError, newest_checkpoint};
 use cmtp_server_store::node_keys::{self, NodeKeys, RootKey, RotateError, Rotation, Succession};
+use cmtp_spec::EntryType;
 
 use crate::backup::is_copy;
 
@@ -46,6 +49,42 @@ pub fn rotate(
     node_keys::rotate(data, &Succession { root, rotation, log, moment, number_min })
 }
 
+/// Waits until the node that runs on `data` has switched to `list`, which was made after `since`.
+///
+/// Returns false if no node runs there, or if it has not switched within a few seconds. This reads the journal, because
+/// the old keys would seal the response to a query.
+pub fn wait_for_switch(data: &Path, list: &Verified<KeyList>, since: u64) -> bool {
+    let folder = data.join(JOURNAL);
+    let seal = Digest::of(&list.to_bytes());
+    let started = Instant::now();
+    while started.elapsed() < SWITCH_WAIT && is_in_use(&folder).is_ok_and(|it| it) {
+        if has_key_list(&folder, seal, since) {
+            return true;
+        }
+        sleep(POLL_INTERVAL);
+    }
+    false
+}
+
+/// Returns whether the journal has a readable entry for the key list with this `seal`, from about `since` on.
+fn has_key_list(folder: &Path, seal: Digest, since: u64) -> bool {
+    let Ok(journal) = Journal::open(folder, RecordKeys::Beside) else { return false };
+    let mut journal = journal.past_damage();
+    journal.skip_until(since);
+    loop {
+        match journal.read() {
+            Ok(Next::Commit(commit)) => {
+                let mut entries = commit.pieces.iter().map(|piece| &piece.entry);
+                if entries.any(|it| it.entry_type == EntryType::KEYS && it.seal == seal) {
+                    return true;
+                }
+            }
+            Ok(Next::End | Next::Broken { .. }) | Err(_) => return false,
+            Ok(_) => {}
+        }
+    }
+}
+
 /// Returns whether the data directory is a backup, or has ever started a later log.
 fn was_restored(data: &Path) -> bool {
     let newest = || newest_checkpoint(&data.join(LOG), &NodeKeys::load(data).ok()?).ok()?;
@@ -72,6 +111,8 @@ pub const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
 const EMPTY: [u8; 32] = tlog_tiles::tlog::EMPTY_HASH.0;
 /// Slightly more than the default checkpoint interval.
 pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
+/// A node looks for new keys twice a second, and then needs one commit.
+const SWITCH_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::{KeyList, ListedKey, Verified};
 use cmtp_server::cluster::{self, Admin};
 use cmtp_server::{NodeKeys, RootKey, Rotation, rotate};
+use cmtp_server_node::keys::wait_for_switch;
 use cmtp_spec::KeyUse;
 use data_encoding::HEXLOWER;
 use serde_json::json;
@@ -76,7 +77,8 @@ enum Command {
     ///
     /// With --now, those tokens are rejected, and saved responses sealed with the old layer key
     /// also need a proof from the node (`cmtp prove`). HTTPS calls may get 503 for a moment. The command
-    /// then waits a few seconds, and names the peers that have not confirmed the new list.
+    /// then waits a few seconds for the node to switch, and names the peers that have not confirmed the
+    /// new list.
     ///
     ///   cmtpd keys rotate
     ///   cmtpd keys rotate --use token --now
@@ -230,7 +232,13 @@ fn rotate_keys(
     let (list, effect) = match cluster::is_member(&directory) {
         true => (rotate_cluster(&directory, &root, &rotation)?, "the cluster has committed it"),
         false => {
-            (rotate(&directory, &root, &rotation, now)?, "a running node loads it within a second")
+            let list = rotate(&directory, &root, &rotation, now)?;
+            // The old layer key would seal the operator's next call, which nobody could then prove.
+            if at_once && wait_for_switch(&directory, &list, now) {
+                (list, "the node has loaded it")
+            } else {
+                (list, "a running node loads it within a second")
+            }
         }
     };
     let (number, did) = (list.number, list.root.to_string());
