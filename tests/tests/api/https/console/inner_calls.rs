@@ -70,7 +70,7 @@ async fn a_viewer_sees_only_the_inner_calls_that_they_may_list() {
             assert!(console.calls(&format!("/stock/calls?{query}")).is_empty(), "{query}");
         }
 
-        let erase = ["erase", "--user", "api_key/ada", "--forget", "--yes"];
+        let erase = ["erase", "--user", "api_key/ada", "--for", "shop", "--forget", "--yes"];
         console.scene.node.cmtpd(&erase).succeeded();
         assert!(console.calls("/stock/calls?").is_empty());
         assert!(console.calls("/billing/calls?").is_empty());

@@ -16,6 +16,7 @@ pub(super) fn content<'a>(layer: &Layer, field: &'a Field) -> Option<&'a [u8]> {
         (Some(FieldIndex::DETAIL), _) => Some(value),
         // [RCP-19] The route and the method precede the path.
         (Some(FieldIndex::SUBJECT), Step::DISPATCH) => value.splitn(3, |it| *it == b' ').nth(2),
+        // [INR-36] That includes `cmtp-for`.
         (_, Step::ADMIT | Step::DISPATCH) => None,
         _ => {
             // A client's address is personal data that no other filter selects.
