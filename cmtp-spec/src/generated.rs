@@ -1380,6 +1380,8 @@ pub mod binding {
     pub const CALLS_FIELD: &str = "cmtp-calls";
     /// Start of the subject of an inner call.
     pub const CALL_SUBJECT_PREFIX: &str = "cmtp.bus.call.";
+    /// Header of the reply to an inner call that has failed: `no-effect` or `unknown`.
+    pub const OUTCOME_HEADER: &str = "cmtp-outcome";
     /// Source of the user of an inner call, whose name is that of the parent's API.
     pub const SERVICE_SOURCE: &str = "service";
 }

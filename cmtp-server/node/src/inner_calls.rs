@@ -41,8 +41,7 @@ struct Entrance {
     pipeline: Arc<Pipeline>,
     link: Arc<NatsLink>,
     users: Users,
-    /// The listener's session, and the configuration that it was opened for.
-    session: Mutex<Option<(Arc<LiveConfig>, Arc<Session>)>>,
+    session: Mutex<Option<Arc<Session>>>,
     warnings: ErrorLog,
 }
 
@@ -50,7 +49,7 @@ struct Entrance {
 struct AdmittedCall {
     child: Child,
     live: Arc<LiveConfig>,
-    session: Arc<Session>,
+    api: ApiName,
     user: DoorUser,
     request: Request,
 }
@@ -130,52 +129,40 @@ impl Entrance {
         let user = DoorUser::of(binding::SERVICE_SOURCE, subject.parent);
         let (request, is_write) = convert(message, &live, api, &subject.path, &user)?;
         let child = child.admit(is_write)?;
-        let session = self.session(&live, api)?;
-        Ok(AdmittedCall { child, live, session, user, request })
+        let api = api.clone();
+        Ok(AdmittedCall { child, live, api, user, request })
     }
 
-    /// Returns a session with the keys of `live`, if the policies admit it as a door of `api`.
-    fn session(&self, live: &Arc<LiveConfig>, api: &ApiName) -> Result<Arc<Session>, Refusal> {
+    /// Returns a session that the policies admit as a door of `api`. After a rotation of the keys, that is
+    /// the earlier one until the listener's new policy is in force.
+    fn session(&self, api: &ApiName) -> Option<Arc<Session>> {
         let pipeline = &*self.pipeline;
+        let is_usable = |it: &Session| it.is_fresh(pipeline) && it.is_enrolled(pipeline, api);
         let mut slot = self.session.lock();
-        let session = match &*slot {
-            Some((of, it)) if Arc::ptr_eq(of, live) && it.is_fresh(pipeline) => Arc::clone(it),
-            _ => Arc::new(Session::open(pipeline, &self.users).map_err(Refusal::unavailable)?),
-        };
-        // A session that was opened during a change of keys must not be kept.
-        *slot = None;
-        if !session.is_enrolled(pipeline, api) {
-            return Err(Refusal::unavailable("the node has no policies, or is changing its keys"));
+        if !slot.as_deref().is_some_and(is_usable) {
+            *slot = Some(Arc::new(Session::open(pipeline, &self.users).ok().filter(is_usable)?));
         }
-        *slot = Some((Arc::clone(live), Arc::clone(&session)));
-        Ok(session)
+        slot.clone()
     }
 
     async fn answer(self: Arc<Self>, call: AdmittedCall, to: Subject) {
-        let reply = match self.prepare(&call.session, &call.child, call.request) {
-            Ok(prepared) => {
-                self.execute(&prepared, call.child, &call.live, &call.session, call.user).await
-            }
-            Err(status) => {
-                drop(call.child);
-                NatsReply::rejection(status)
-            }
-        };
+        let reply = self.send(call).await.unwrap_or_else(NatsReply::rejection);
         self.publish(to, reply).await;
     }
 
-    /// [INR-15] Builds the origin, whose `not-after` is the parent's deadline.
-    fn prepare(
-        &self,
-        session: &Session,
-        child: &Child,
-        request: Request,
-    ) -> Result<PreparedRequest, Status> {
+    /// [INR-15] Builds the origin, whose `not-after` is the parent's deadline, and executes it.
+    async fn send(&self, call: AdmittedCall) -> Result<NatsReply, Status> {
+        let AdmittedCall { child, live, api, user, request } = call;
+        let Some(session) = self.session(&api) else {
+            self.warnings.log(|| NO_SESSION.to_owned());
+            return Err(Status::UNAVAILABLE);
+        };
         let now = clock::now();
         let time_left = child.deadline().checked_sub(now).ok_or(Status::FORBIDDEN)?;
         let request = request.journal(JournalMode::WAL).valid_for(Duration::from_micros(time_left));
         let prepared = request.prepare(&session.identity, self.pipeline.iam.keys.did(), now);
-        prepared.map_err(|_too_large| Status::FIELDS_TOO_LARGE)
+        let prepared = prepared.map_err(|_too_large| Status::FIELDS_TOO_LARGE)?;
+        Ok(self.execute(&prepared, child, &live, &session, user).await)
     }
 
     /// Takes a request through the pipeline, to its end.
@@ -233,5 +220,7 @@ impl Entrance {
 const QUEUE: usize = 64;
 const NO_REPLY_SUBJECT: &str = "dropped an inner call without a reply subject that the node may answer; \
     send it as a request, from an inbox that begins with _";
+const NO_SESSION: &str =
+    "rejected an inner call, because the node has no policies, or is replacing its keys";
 const TOO_LARGE: &str = "the response to an inner call exceeds the NATS payload limit, so its service got 502; \
     raise max_payload";

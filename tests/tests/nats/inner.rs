@@ -174,10 +174,12 @@ async fn inner_calls_are_ordinary_calls_that_their_parent_lists() {
     let reply = inner.await.unwrap();
     assert_eq!((code(&reply), header(&reply, ERROR_TEXT)), (Some("SOLD_OUT"), Some("no")));
     assert_eq!(reply.payload, "failed");
+    assert_eq!(header(&reply, "cmtp-outcome"), Some("unknown"));
     let reply = order.call("absent.x", "").await.unwrap();
     let id = header(&reply, "cmtp-message-id").unwrap();
     let text = format!("the inner call {id} failed, and had no effect");
     assert_eq!((code(&reply), header(&reply, ERROR_TEXT)), (Some("503"), Some(text.as_str())));
+    assert_eq!(header(&reply, "cmtp-outcome"), Some("no-effect"));
     assert!(!format!("{reply:?}").contains("hidden"), "{reply:?}");
 
     // The service copies the request's headers, as nats-py does, and forges the list.
@@ -463,6 +465,27 @@ async fn a_tree_survives_a_reload_and_a_stop_and_a_crash_leaves_no_finding() {
     block_in_place(|| system.node.reload());
     assert_eq!(code(&order.call("stock.locked", "").await.unwrap()), Some("403"));
 
+    // No inner call fails while the node changes its keys.
+    let mut current = system.order("0xSW:shop:create").await;
+    let mut has_rotated = false;
+    for round in 0.. {
+        let inner = current.1.call("stock.reserve", "");
+        tokio::select! {
+            reply = inner => panic!("{reply:?}"),
+            request = system.stock.next() => request.reply("done").await,
+        }
+        current.1.reply("").await;
+        assert_eq!(system.statuses(&current.0.await.unwrap()), [200]);
+        if has_rotated {
+            break;
+        }
+        if round == 0 {
+            block_in_place(|| system.node.cmtpd(&["keys", "rotate"])).succeeded();
+        }
+        has_rotated = system.node.log().contains("switched to a new key list");
+        current = system.order("0xSW:shop:create").await;
+    }
+
     // [INR-20]
     system.node.signal("TERM");
     system.node.await_log("stopping");
@@ -546,6 +569,7 @@ async fn nats_permissions_decide_who_can_use_a_secret() {
     let users = r#"authorization { users = [
         { user: any, password: pw }
         { user: denied, password: pw, permissions: { subscribe: ["_INBOX.>"] } }
+        { user: mute, password: pw, permissions: { publish: ["shop.>"] } }
         { user: node, password: pw, permissions: {
             subscribe: ["_INBOX.>", "cmtp.bus.call.>"], publish: ["shop.>", "stock.>", "_INBOX.>"] } }
         { user: shop, password: pw, permissions: { publish: ["cmtp.bus.call.*.shop.>", "_INBOX.>"] } }
@@ -579,5 +603,18 @@ async fn nats_permissions_decide_who_can_use_a_secret() {
     }
     order.reply("").await;
     assert!(outer.await.unwrap().is_success());
-    start("denied").await_log("subscribe to cmtp.bus.call.> (permissions violation)");
+
+    // The node reports each permission that it lacks, and sends no request that could not be served.
+    let node = start("mute");
+    let _outer = send(&Caller::new(&node).connect().await, request("0xSW:shop:create"));
+    let order = shop.next().await;
+    let inner = order.call("echo", "");
+    node.await_log("does not let the node reply to inner calls");
+    inner.abort();
+    order.reply("").await;
+    let denied = start("denied");
+    denied.await_log("subscribe to cmtp.bus.call.> (permissions violation)");
+    let answer = send(&Caller::new(&denied).connect().await, request("0xSW:shop:create"));
+    let answer = answer.await.unwrap();
+    assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
 }

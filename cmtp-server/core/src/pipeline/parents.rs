@@ -132,7 +132,7 @@ impl Parents {
         let is_own = parent.lineage.0.last().is_some_and(|it| it.api == api);
         let child =
             || Child { parent: Arc::clone(parent), number: 0, _running: parent.running.token() };
-        (is_own && clock::now() < parent.deadline).then(child)
+        is_own.then(child)
     }
 }
 
@@ -181,6 +181,10 @@ impl Drop for OpenParent {
 impl Child {
     /// [INR-14] Counts the call against the limits of its tree.
     pub fn admit(mut self, is_write: bool) -> Result<Self, Refusal> {
+        // [INR-11] A streamed response can outlast the deadline.
+        if clock::now() >= self.parent.deadline {
+            return Err(Refusal::forbidden("its parent's deadline has passed; raise timeout-ms"));
+        }
         if is_write && !self.parent.is_write {
             return Err(Refusal::forbidden("it is a write, and its parent is a read"));
         }

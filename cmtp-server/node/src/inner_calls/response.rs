@@ -46,13 +46,14 @@ struct Collected {
 impl NatsReply {
     /// Returns the error for a call that has no message ID, and had no effect.
     pub(super) fn rejection(status: Status) -> Self {
-        Self::error(status, "the node rejected the inner call, which had no effect")
+        Self::error(status, "the node rejected the inner call, which had no effect", false)
     }
 
-    fn error(status: Status, text: &str) -> Self {
+    fn error(status: Status, text: &str, is_outcome_unknown: bool) -> Self {
         let mut headers = HeaderMap::new();
         headers.insert(ERROR_CODE, status.0.to_string());
         headers.insert(ERROR_TEXT, text);
+        state_outcome(&mut headers, is_outcome_unknown);
         Self { headers, payload: Bytes::new(), if_too_large: None }
     }
 }
@@ -112,6 +113,8 @@ impl Collector {
                 ERROR_TEXT,
                 text.unwrap_or_else(|| StatusText::http(verdict.status).to_string()),
             );
+            let has_no_effect = verdict.value(FieldIndex::NO_EFFECT).is_some();
+            state_outcome(&mut headers, self.is_write && !has_no_effect);
         }
         NatsReply { headers, payload: body.freeze(), if_too_large: Some(Box::new(too_large)) }
     }
@@ -120,8 +123,11 @@ impl Collector {
     fn failure(&self, status: Status, is_outcome_unknown: bool) -> NatsReply {
         let id = HEXLOWER.encode(&self.id);
         let effect = if is_outcome_unknown { "its outcome is unknown" } else { "had no effect" };
-        let mut reply =
-            NatsReply::error(status, &format!("the inner call {id} failed, and {effect}"));
+        let mut reply = NatsReply::error(
+            status,
+            &format!("the inner call {id} failed, and {effect}"),
+            is_outcome_unknown,
+        );
         reply.headers.insert(headers::MESSAGE_ID, id);
         reply
     }
@@ -161,6 +167,11 @@ impl Collected {
             }
         }
     }
+}
+
+/// [INR-19] Tells the service whether it can safely repeat a call that has failed.
+fn state_outcome(headers: &mut HeaderMap, is_unknown: bool) {
+    headers.insert(binding::OUTCOME_HEADER, if is_unknown { "unknown" } else { "no-effect" });
 }
 
 const ERROR_CODE: &str = "Nats-Service-Error-Code";

@@ -37,11 +37,11 @@ impl Bus {
         link
     }
 
-    /// Returns whether that link is connected. Waits up to `patience` for an attempt in progress.
+    /// Returns whether that link is subscribed. Waits up to `patience` for an attempt in progress.
     pub(super) async fn takes_inner_calls(&self, patience: Duration) -> bool {
         let link = self.links.inner_calls.lock().upgrade();
         let Some(link) = link else { return false };
-        timeout(patience, link.client()).await.is_ok_and(|it| it.is_some())
+        timeout(patience, link.client()).await.is_ok_and(|it| it.is_some()) && !link.is_denied()
     }
 }
 

@@ -137,6 +137,11 @@ impl NatsLink {
         self.state.is_down()
     }
 
+    /// Returns whether the server has denied the subscription for key requests, or for inner calls.
+    pub(super) fn is_denied(&self) -> bool {
+        self.state.is_key_subject_denied.load(Ordering::Relaxed)
+    }
+
     /// Publishes a message that expects no reply.
     pub(super) async fn publish(&self, subject: Subject, payload: Bytes) {
         if let Some(sender) = self.sender().await {

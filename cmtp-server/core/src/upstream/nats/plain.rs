@@ -14,7 +14,7 @@ use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::{ApiName, Headers};
-use cmtp_server_store::refusal::{Refusal, headers_too_large};
+use cmtp_server_store::refusal::{CallEnd, Refusal, headers_too_large};
 use cmtp_spec::{BusAuth, Status};
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use parking_lot::Mutex;
@@ -255,8 +255,8 @@ impl Work for NatsRequest<'_> {
                 if !Box::pin(self.upstream.requester.bus.takes_inner_calls(call.time_left / 2))
                     .await
                 {
-                    let refusal =
-                        RequestFailure::Down.refusal(&self.subject, call.target.is_write());
+                    let cause = "the node cannot take inner calls on NATS; its operator finds the cause in `cmtpd status`";
+                    let refusal = CallEnd::Undelivered.refusal(cause, call.target.is_write());
                     span.end(Some(&refusal));
                     return Ok(Err(refusal).into());
                 }

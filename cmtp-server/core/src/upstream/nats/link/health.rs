@@ -129,6 +129,12 @@ impl LinkState {
     /// Handles an `-ERR` message from the server.
     fn on_server_error(&self, text: &str, connection: ConnectionId) {
         match ServerFault::parse(text) {
+            ServerFault::Publish(_reply) if self.inner_calls.is_some() => {
+                self.metrics.forbidden.inc();
+                let text = "NATS does not let the node reply to inner calls, although they run (permissions \
+                            violation): let the node's NATS user publish to the services' inboxes, such as _INBOX.>";
+                self.metrics.troubles.warn(TroubleKind::Publish, &self.prefix, text.to_owned());
+            }
             ServerFault::Publish(subject) => {
                 self.replies.deny(&subject, connection);
                 // A denied JetStream query is reported where it matters.
