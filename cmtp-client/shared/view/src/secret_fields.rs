@@ -10,12 +10,12 @@ use std::cell::{LazyCell, OnceCell};
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
-use memchr::memmem;
+use memchr::{memchr, memmem};
 
 use crate::secret_fields::escape::Escape;
 use crate::secret_fields::names::{Hint, Hints, Name, Rule};
 use crate::secret_fields::notation::{
-    Member, Notation, Value, after_key, has_parameter, url_password,
+    Member, Notation, Value, after_key, has_parameter, paired_value, url_password,
 };
 
 /// A search through the pieces of one body, in time that is linear in their size.
@@ -206,6 +206,7 @@ impl Scanner {
                 after_key(after).filter(|it| matches!(it, [b'|' | b'>' | b'#' | b'!', ..]));
             escape = header.and_then(|it| Escape::first(it, yaml::GAP_MAX));
             escape = escape.or_else(|| Escape::around(bytes, name.start..name.end));
+            escape = escape.or_else(|| Escape::around(after, paired_value(after)?));
         }
         while let Some(member) = next {
             let begun = first_bytes(bytes, member.value, member.start);
@@ -220,17 +221,18 @@ impl Scanner {
                 && (matches!(member.value, Value::Embedded | Value::Link)
                     || member.notation == Notation::List)
             {
-                escape = Escape::around(bytes, end..end);
+                escape =
+                    Escape::around(bytes, end..end).or_else(|| Escape::before(bytes, name.start));
             }
             if is_secret {
-                note(member.start..end);
-                // An element's attributes may have secrets too.
-                if !matches!(member.value, Value::Text | Value::CutText) {
+                let is_string = matches!(member.value, Value::Quoted(_) | Value::Phrase);
+                note_value(bytes, member.start..end, is_string, note);
+                if next.is_some() || !member.value.may_have_names(&bytes[member.start..end]) {
                     read = end;
                 }
             }
         }
-        defer(escape);
+        defer(if yaml::is_wrapped(&bytes[..name.start]) { Some(Escape::Json) } else { escape });
         read
     }
 
@@ -252,7 +254,9 @@ impl Scanner {
                 ..Text::new(&unescaped.bytes, &escapes, text.may_be_cut)
             };
             let mut note = |place: Range<usize>| {
-                note(unescaped.escaped_place(place.start)..unescaped.escaped_place(place.end));
+                let place =
+                    unescaped.escaped_place(place.start)..unescaped.escaped_place(place.end);
+                note_value(text.bytes, place, escape == Escape::Json, note);
             };
             let mut escaped = EscapedNames::default();
             let mut read = 0;
@@ -295,12 +299,12 @@ impl Scanner {
 
     /// Returns the end of the value at `start`, and remembers whether the next piece has more of it.
     fn end(&mut self, text: &Text<'_>, value: Value, start: usize) -> usize {
-        let border =
-            matches!(value, Value::Block(_)).then(|| next_border(text.borders(), start)).flatten();
+        let border = value.ends_at_border().then(|| next_border(text.borders(), start)).flatten();
         let rest = &text.bytes[start..border.unwrap_or(text.bytes.len())];
         if let Some(length) = value.end(rest, 0).or(border.map(|_| rest.len())) {
             let is_cut_escape = match &text.bytes[start + length..] {
                 [b'\\'] => true,
+                [b'\''] => text.may_be_cut && value.has_apostrophes(),
                 [b'\\', b'u', digits @ ..] => digits.len() < 4,
                 _ => false,
             };
@@ -339,6 +343,24 @@ impl<'a> Text<'a> {
     }
 }
 
+/// Notes the `place` of a value, without its first line break if it `is_string`.
+///
+/// Otherwise a value that ends with that line would grow when the text is masked again.
+fn note_value(
+    bytes: &[u8],
+    place: Range<usize>,
+    is_string: bool,
+    note: &mut dyn FnMut(Range<usize>),
+) {
+    match memchr(b'\n', &bytes[place.clone()]).filter(|_| is_string) {
+        Some(length) => {
+            note(place.start..place.start + length);
+            note(place.start + length + 1..place.end);
+        }
+        None => note(place),
+    }
+}
+
 /// Like [`Value::end`], for a value within these layers.
 fn escaped_end(
     bytes: &[u8],
@@ -352,15 +374,12 @@ fn escaped_end(
         return value.end(&bytes[..border.unwrap_or(bytes.len())], from).or(border);
     };
     let text = outer.remove(bytes);
-    let borders = match value {
-        Value::Block(_) => outer.borders(bytes, &text, borders),
-        _ => Vec::new(),
-    };
+    let borders =
+        if value.ends_at_border() { outer.borders(bytes, &text, borders) } else { Vec::new() };
     escaped_end(&text.bytes, &borders, value, inner, text.place(from))
         .map(|end| text.escaped_place(end))
 }
 
-/// A block has no closing punctuation, so it also ends with the text that it is in.
 fn next_border(borders: &[usize], from: usize) -> Option<usize> {
     borders.get(borders.partition_point(|it| *it < from)).copied()
 }

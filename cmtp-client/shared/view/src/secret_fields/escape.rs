@@ -6,11 +6,12 @@ use memchr::{memchr, memchr_iter, memchr2_iter};
 use percent_encoding::percent_decode;
 
 use crate::body_text::json_escape;
+use crate::secret_fields::yaml;
 
 /// A way to embed a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Escape {
-    /// In a JSON string.
+    /// In a JSON string, or in YAML's double quotes.
     Json,
     /// In a URL or a form.
     Percent,
@@ -56,9 +57,10 @@ impl Escape {
 
     /// Returns the kind of the escape that has the byte at `at`, or that precedes its words.
     pub(super) fn before(bytes: &[u8], at: usize) -> Option<Self> {
-        let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;# +".contains(it);
+        let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || b"_-.$:;# +'".contains(it);
         let mut before = (0..at).rev().take(WORD_MAX);
-        Self::starting(&bytes[before.find(|at| !is_in_word(&bytes[*at]))?..])
+        let at = before.find(|at| !is_in_word(&bytes[*at]))?;
+        Self::starting(&bytes[at - usize::from(bytes[..=at].ends_with(br#"\""#))..])
     }
 
     /// Returns the kind of the first escape in the first line of `bytes`, within `length`.
@@ -115,7 +117,16 @@ impl Escape {
     /// Returns the character and the length of the escape whose mark `bytes` begin with.
     fn read(self, bytes: &[u8]) -> Option<(char, usize)> {
         match self {
-            Self::Json => json_escape(bytes),
+            Self::Json => {
+                // YAML's wrap stands for nothing, so it counts as a part of the next character.
+                let wrap = yaml::wrap_length(bytes).unwrap_or(0);
+                let (character, length) = match &bytes[wrap..] {
+                    [b'\\', b' ', ..] => (' ', 2),
+                    escape @ [b'\\', ..] => json_escape(escape)?,
+                    other => (char::from(*other.first()?), 1),
+                };
+                Some((character, wrap + length))
+            }
             Self::Percent => {
                 let mut decoded = percent_decode(bytes.get(..3)?);
                 let byte = decoded.next()?;

@@ -138,14 +138,24 @@ impl SplitName {
         let start = stem.start - matched(self.before.iter().rev(), before)?;
         let mut end = stem.end + matched(self.after.iter(), bytes[stem.end..].iter())?;
         // Names such as `sort_key` are common, and this is the cheapest place to pass them over.
-        if self.rule != Rule::Ending && bytes[..start].ends_with(b"_") {
-            return None;
+        let mut rule = self.rule;
+        if rule != Rule::Ending && bytes[..start].ends_with(b"_") {
+            if rule == Rule::Key || !is_variable(&bytes[..start], &bytes[start..end]) {
+                return None;
+            }
+            rule = Rule::Ending;
         }
         end += usize::from(bytes.get(end)?.is_ascii_digit());
         let next = bytes.get(end)?;
         let is_last = !next.is_ascii_alphanumeric() && !matches!(next, b'_' | b'-');
-        is_last.then_some(Name { start, end, rule: self.rule })
+        is_last.then_some(Name { start, end, rule })
     }
+}
+
+/// Returns whether `name` ends the name of an environment variable, such as `JWT_SECRET`, that is not for paging.
+fn is_variable(before: &[u8], name: &[u8]) -> bool {
+    !name.iter().any(u8::is_ascii_lowercase)
+        && !PAGING.iter().any(|it| before.ends_with(it.as_bytes()))
 }
 
 /// Returns how many bytes of `text` spell `letters`, in any case and with any separator.
@@ -188,7 +198,7 @@ static SEARCH: LazyLock<Search> = LazyLock::new(|| {
 });
 
 /// A name precedes those that it ends with, because the first match counts.
-pub(super) const NAMES: [(&str, Rule); 28] = [
+pub(super) const NAMES: [(&str, Rule); 30] = [
     ("access_token", Rule::Ending),
     ("api_key", Rule::Ending),
     ("api_secret", Rule::Ending),
@@ -199,6 +209,7 @@ pub(super) const NAMES: [(&str, Rule); 28] = [
     ("client_token", Rule::Ending),
     ("code_verifier", Rule::Ending),
     ("device_code", Rule::Ending),
+    ("dockerconfigjson", Rule::Ending),
     ("id_token", Rule::Ending),
     ("passphrase", Rule::Ending),
     ("passwd", Rule::Ending),
@@ -212,14 +223,18 @@ pub(super) const NAMES: [(&str, Rule); 28] = [
     ("secret_key", Rule::Ending),
     ("security_token", Rule::Ending),
     ("session_token", Rule::Ending),
+    ("tls.key", Rule::Ending),
     ("key", Rule::Key),
     ("pass", Rule::Form),
     ("secret", Rule::Random),
     ("secret_id", Rule::Random),
     ("token", Rule::Random),
 ];
+/// The words before `TOKEN` in the name of a cursor.
+const PAGING: [&str; 3] = ["CONTINUATION_", "NEXT_", "PAGE_"];
 /// Each name has one of these.
-const STEMS: [&str; 8] = ["device", "key", "pass", "pwd", "rifier", "rtion", "token", "secret"];
+const STEMS: [&str; 9] =
+    ["device", "key", "pass", "pwd", "rifier", "rtion", "token", "secret", "gjson"];
 /// OAuth's parameter. It would be a slow stem, because names such as `zip_code` are common.
 const CODE: &str = "code";
 /// The claims of a JWT follow a dot, and begin with `{"` in base64.

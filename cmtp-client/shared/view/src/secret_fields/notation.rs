@@ -19,7 +19,7 @@ pub(super) struct Member {
     pub(super) value: Value,
     /// The place of the value's first byte.
     pub(super) start: usize,
-    /// The column of the name, if it is a key of YAML.
+    /// The column beyond which further lines continue a [`Value::Line`].
     column: Option<usize>,
 }
 
@@ -39,6 +39,8 @@ pub(super) enum Notation {
 pub(super) enum Value {
     /// The content of a string with this quote.
     Quoted(u8),
+    /// The text after an apostrophe, which may be prose within a JSON string.
+    Phrase,
     /// A field of `multipart/form-data`.
     Part,
     /// A value of a form or a query. Clients such as curl do not encode its spaces and punctuation.
@@ -51,6 +53,10 @@ pub(super) enum Value {
     Line,
     /// The lines of YAML that are indented beyond this column.
     Block(usize),
+    /// Such lines, and the items of a list whose dashes are in this column.
+    Items(usize),
+    /// A value without quotes within YAML's braces or brackets.
+    Flow,
     /// The text of an XML element.
     Text,
     /// The start of such a text, whose end tag has not arrived and may never do so.
@@ -75,10 +81,11 @@ struct Context<'a> {
 impl Member {
     /// Reads the value of `name`. A form's values have the syntax `parameter`.
     pub(super) fn read(bytes: &[u8], name: Name, parameter: Value) -> Option<Self> {
+        let before = &bytes[..name.start];
         let context = Context {
             rule: name.rule,
             name: &bytes[name.start..name.end],
-            before: &bytes[..name.start],
+            before: before.strip_prefix(BYTE_ORDER_MARK).unwrap_or(before),
             after: &bytes[name.end..],
             length: bytes.len(),
         };
@@ -87,26 +94,22 @@ impl Member {
             .or_else(|| context.in_form(parameter))
             .or_else(|| context.in_part())
             .or_else(|| context.in_element())
-            .or_else(|| context.in_assignment())
-            .or_else(|| context.in_block())
-            .or_else(|| context.in_line())
+            .or_else(|| context.in_mapping())
+            .or_else(|| context.in_pair())
     }
 
     /// Returns the next string of a list or the further lines of a value, after the part that ends at `end`.
     pub(super) fn next(&self, bytes: &[u8], end: usize) -> Option<Self> {
         if let Some(column) = self.column {
-            let rest = match self.value {
-                Value::Line => yaml::next_line(&bytes[end..], column)?,
-                _ => yaml::indented(&bytes[end..], column)?,
-            };
+            let rest = yaml::indented(&bytes[end..], column)?;
             let start = bytes.len() - rest.len();
             return Some(Self { value: Value::Block(column), start, column: None, ..*self });
         }
         if self.notation != Notation::List {
             return None;
         }
-        let (_, rest) = quoted(&bytes[end..])?;
-        let (value, rest) = quoted(skip_spaces(skip_spaces(rest).strip_prefix(b",")?))?;
+        let rest = quoted(&bytes[end..]).map_or(&bytes[end..], |it| it.1);
+        let (value, rest) = item(skip_spaces(rest).strip_prefix(b",")?)?;
         Some(Self { value, start: bytes.len() - rest.len(), ..*self })
     }
 }
@@ -114,7 +117,38 @@ impl Member {
 impl Value {
     /// Returns the end of a value that continues at `from`, unless it is open at the end of `bytes`.
     pub(super) fn end(self, bytes: &[u8], from: usize) -> Option<usize> {
-        (from..bytes.len()).find_map(|at| Some((at + 1 - self.closer(&bytes[..=at])?).max(from)))
+        let mut at = from;
+        while at < bytes.len() {
+            // YAML and SQL double an apostrophe within a string.
+            if self.has_apostrophes() && bytes[at..].starts_with(b"''") {
+                at += 1;
+            } else if let Some(length) = self.closer(&bytes[..=at]) {
+                return Some((at + 1 - length).max(from));
+            }
+            at += 1;
+        }
+        None
+    }
+
+    /// Returns whether the value also ends with the text that it is in, because it has no closing punctuation.
+    pub(super) fn ends_at_border(self) -> bool {
+        matches!(self, Self::Line | Self::Block(_) | Self::Items(_) | Self::Flow)
+    }
+
+    /// Returns whether other names may be in the value `text`, with secrets that reach beyond it.
+    pub(super) fn may_have_names(self, text: &[u8]) -> bool {
+        match self {
+            // An element has attributes.
+            Self::Text | Self::CutText => true,
+            // The line may be one of a mapping in braces.
+            Self::Line => text.contains(&b','),
+            // In YAML a backslash does not escape the closing apostrophe.
+            _ => self.has_apostrophes() && text.contains(&b'\\'),
+        }
+    }
+
+    pub(super) fn has_apostrophes(self) -> bool {
+        matches!(self, Self::Quoted(b'\'') | Self::Phrase)
     }
 
     /// Returns the length of the closing bytes, if `text` ends with them.
@@ -128,13 +162,15 @@ impl Value {
             {
                 Some(2)
             }
-            // An apostrophe, a tag or a line may be within a JSON string.
-            Self::Quoted(b'\'') | Self::CutText | Self::Line
-                if matches!(text, [.., b'"', b',' | b'}']) =>
+            // These may be within a JSON string.
+            Self::Phrase | Self::CutText | Self::Flow
+                if matches!(text, [.., b'"', b',' | b'}']) && !before.ends_with(b"\\\"") =>
             {
                 Some(2)
             }
-            Self::Quoted(_) => (last == b'\n').then_some(1),
+            Self::Phrase => Self::Quoted(b'\'').closer(text),
+            Self::Flow if b",]}".contains(&last) => Some(1),
+            Self::Quoted(_) | Self::Flow => yaml::closer(text, 0),
             Self::Part => text.ends_with(b"\r\n--").then_some(4),
             Self::Parameter => matches!(last, b'&' | b'\r' | b'\n').then_some(1),
             // SQL quotes its strings with apostrophes, and needs no white space between rows.
@@ -143,14 +179,17 @@ impl Value {
             Self::Embedded | Self::Link => {
                 (last.is_ascii_whitespace() || b"&;\"<>\\".contains(&last)).then_some(1)
             }
-            // The last line may end with an element, or with a field of a form.
-            Self::Line if text.ends_with(b"</") => Some(2),
-            Self::Line if last == b'=' => {
-                let name = prefix_length(before);
-                before[..before.len() - name].ends_with(b"&").then_some(name + 2)
+            // The last line may end with an element that another follows.
+            Self::Line if last == b'<' => {
+                let before = before.strip_suffix(b">")?;
+                let name = before.iter().rev().take(PREFIX_MAX);
+                let name = name.take_while(|it| it.is_ascii_alphanumeric() || b":_-".contains(it));
+                let name = name.count();
+                (name > 0 && before[..before.len() - name].ends_with(b"</")).then_some(name + 4)
             }
             Self::Line => matches!(last, b'\r' | b'\n').then_some(1),
-            Self::Block(column) => yaml::closer(text, column),
+            Self::Items(column) if last == b'-' => yaml::closer(text, column.checked_sub(1)?),
+            Self::Block(column) | Self::Items(column) => yaml::closer(text, column),
             Self::Text => (last == b'<').then_some(1),
             Self::CutText => matches!(last, b'<' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
@@ -189,8 +228,25 @@ impl Context<'_> {
             }
             [.., last] => b"&?#;[=\"'\n".contains(last),
         };
+        if let Some((value, column)) = self.in_item().filter(|_| parameter == Value::Embedded) {
+            return Some(Member {
+                column,
+                ..self.member(Notation::Form, is_start, (value, rest))?
+            });
+        }
         let is_link = parameter == Value::Embedded && last_word_has(self.before, b'?');
         self.member(Notation::Form, is_start, (if is_link { Value::Link } else { parameter }, rest))
+    }
+
+    /// Returns the syntax and the column of a value, if its name begins an item of YAML, as in Compose's `- NAME=a b`.
+    fn in_item(self) -> Option<(Value, Option<usize>)> {
+        let key = self.before_key();
+        let unquoted = quoted_end(key).unwrap_or(key);
+        let (column, last) = yaml::indentation(unquoted.strip_suffix(b"- ")?);
+        matches!(last, None | Some(b'\n')).then(|| match quoted(&key[unquoted.len()..]) {
+            Some((value, _)) => (value, None),
+            None => (Value::Line, Some(column)),
+        })
     }
 
     /// Reads the head of a field of `multipart/form-data`.
@@ -242,6 +298,18 @@ impl Context<'_> {
         self.member(Notation::Other, opens, (value, rest))
     }
 
+    /// Reads the `value` after a name that is a value itself, as in Kubernetes' `env`.
+    fn in_pair(self) -> Option<Member> {
+        let word = paired_value(self.after).filter(|_| self.rule == Rule::Ending)?;
+        let context =
+            Self { before: &self.after[..word.start], after: &self.after[word.end..], ..self };
+        context.in_json().or_else(|| context.in_mapping())
+    }
+
+    fn in_mapping(self) -> Option<Member> {
+        self.in_assignment().or_else(|| self.in_block()).or_else(|| self.in_plain())
+    }
+
     /// Reads `name: "` or `name = "`, as in GraphQL, TOML and XML's attributes.
     fn in_assignment(self) -> Option<Member> {
         let (sign, rest) =
@@ -256,42 +324,74 @@ impl Context<'_> {
             [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close || *sign == b'=',
             _ => before.last().is_none_or(|it| b" \t\n+({,:".contains(it)),
         };
-        let member = self.strings(Notation::Other, is_start, rest)?;
-        let is_key = *sign == b':' && member.notation == Notation::Other;
-        Some(Member { column: self.column().filter(|_| is_key), ..member })
+        let mut member = self.strings(Notation::Other, is_start, rest)?;
+        if member.value.has_apostrophes() && (*sign == b'=' || self.is_in_sentence()) {
+            member.value = Value::Phrase;
+        }
+        // In `password = [a, b]` the items are variables.
+        (member.value != Value::Flow || *sign == b':').then_some(member)
     }
 
-    /// Reads `name:` before a block scalar of YAML, or before a value on the next line.
+    /// Reads `name:` before a block scalar of YAML, or before a value or a list on the next line.
     fn in_block(self) -> Option<Member> {
         let rest = after_key(self.after)?;
-        let key = &self.before[..self.before.len() - self.prefix_length()];
+        let key = self.before_key();
         let (column, _) = yaml::indentation(quoted_end(key).unwrap_or(key));
-        let rest = yaml::block(rest, column).or_else(|| yaml::next_line(rest, self.column()?))?;
-        let is_start = |before: &[u8]| prefix_length(before) == 0;
-        self.member(Notation::Other, is_start, (Value::Block(column), rest))
+        let value = match yaml::block(rest, column) {
+            Some(rest) => (Value::Block(column), rest),
+            None => (Value::Items(column), yaml::next_line(rest, self.column()?)?),
+        };
+        self.member(Notation::Other, |before| prefix_length(before) == 0, value)
     }
 
-    /// Reads `name: ` at the start of a line, as in YAML, before a value without quotes.
-    fn in_line(self) -> Option<Member> {
-        let [b':', space @ (b' ' | b'+'), rest @ ..] = self.after else { return None };
+    /// Reads `name: ` before a value of YAML that has no quotes.
+    fn in_plain(self) -> Option<Member> {
+        let [space @ (b' ' | b'+' | b'\t'), rest @ ..] = after_colon(self.after)? else {
+            return None;
+        };
         let rest = &rest[rest.iter().position(|it| it != space)?..];
-        // These begin a variable, a comment or a structure, or end the line.
-        rest.first().filter(|it| !b"${[#\\\"'\r\n".contains(it))?;
+        let value = self.plain_value()?;
         let is_block = matches!(rest, [b'|' | b'>', next, ..] if !next.is_ascii_alphabetic());
-        if is_block || is_escaped_bracket(rest) {
+        let is_plain = match value {
+            Value::Flow => yaml::starts_flow_scalar(rest),
+            _ => yaml::starts_scalar(rest) && !is_escaped_bracket(rest),
+        };
+        if is_block || !is_plain || yaml::is_code(rest, self.name) {
             return None;
         }
-        let is_start = |before: &[u8]| matches!(yaml::indentation(before).1, None | Some(b'\n'));
-        let member = self.member(Notation::Other, is_start, (Value::Line, rest))?;
-        Some(Member { column: self.column(), ..member })
+        let member =
+            self.member(Notation::Other, |before| prefix_length(before) == 0, (value, rest))?;
+        Some(Member { column: self.column().filter(|_| value == Value::Line), ..member })
+    }
+
+    /// Returns the syntax of a value without quotes, if a key of YAML may be in the place of the name.
+    fn plain_value(self) -> Option<Value> {
+        match yaml::indentation(self.before_quoted_key()) {
+            (_, None | Some(b'\n')) => Some(Value::Line),
+            (_, Some(b'{' | b'[' | b',')) => Some(Value::Flow),
+            _ => None,
+        }
+    }
+
+    fn is_in_sentence(self) -> bool {
+        matches!(self.before_key(), [.., letter, b' '] if letter.is_ascii_alphabetic())
     }
 
     /// Returns the column of the whole name, if it begins a line or an embedded text.
     fn column(self) -> Option<usize> {
-        let key = &self.before[..self.before.len() - self.prefix_length()];
-        let key = quoted_end(key).filter(|_| quoted(self.after).is_some()).unwrap_or(key);
-        let (column, last) = yaml::indentation(key);
+        let (column, last) = yaml::indentation(self.before_quoted_key());
         last.is_none_or(|it| b"\n\"'=>".contains(&it)).then_some(column)
+    }
+
+    /// Returns the bytes before the whole name, and before its quote if it has two.
+    fn before_quoted_key(&self) -> &[u8] {
+        let key = self.before_key();
+        quoted_end(key).filter(|_| quoted(self.after).is_some()).unwrap_or(key)
+    }
+
+    /// Returns the bytes before the whole name.
+    fn before_key(&self) -> &[u8] {
+        &self.before[..self.before.len() - self.prefix_length()]
     }
 
     fn prefix_length(self) -> usize {
@@ -308,7 +408,10 @@ impl Context<'_> {
         // GraphQL's block string has three quotes.
         let rest = if rest.starts_with(b"\"\"\"") { &rest[2..] } else { rest };
         match rest.strip_prefix(b"[") {
-            Some(list) => self.member(Notation::List, is_start, quoted(skip_spaces(list))?),
+            Some(list @ [b'+', ..]) if self.after.starts_with(b": ") => {
+                self.member(Notation::List, is_start, (Value::Flow, list))
+            }
+            Some(list) => self.member(Notation::List, is_start, item(list)?),
             None => self.member(notation, is_start, quoted(rest)?),
         }
     }
@@ -333,11 +436,27 @@ impl Context<'_> {
 
 /// Returns the bytes after the colon and the spaces that follow a key of YAML.
 pub(super) fn after_key(after: &[u8]) -> Option<&[u8]> {
-    let after = quoted(after).map_or(after, |it| it.1);
-    Some(yaml::trim_spaces(after.strip_prefix(b":")?))
+    after_colon(after).map(yaml::trim_spaces)
 }
 
-/// Returns whether `bytes` begin with the entity for `>`, within any layers of entities.
+/// Returns the place of the word `value`, if it is the next one in `after`.
+pub(super) fn paired_value(after: &[u8]) -> Option<Range<usize>> {
+    let is_gap = |it: &&u8| it.is_ascii_whitespace() || b"\"',+".contains(it);
+    let start = after.iter().take(yaml::GAP_MAX).take_while(is_gap).count();
+    after[start..].starts_with(b"value").then_some(start..start + "value".len())
+}
+
+fn after_colon(after: &[u8]) -> Option<&[u8]> {
+    yaml::trim_spaces(quoted(after).map_or(after, |it| it.1)).strip_prefix(b":")
+}
+
+/// Reads the start of an item of a list in brackets.
+fn item(bytes: &[u8]) -> Option<(Value, &[u8])> {
+    let rest = skip_spaces(bytes);
+    quoted(rest).or_else(|| yaml::starts_flow_scalar(rest).then_some((Value::Flow, rest)))
+}
+
+/// Returns whether `bytes` begin with the entity for a block's `>`, within any layers of entities.
 fn is_escaped_bracket(bytes: &[u8]) -> bool {
     if !bytes.starts_with(b"&") {
         return false;
@@ -348,7 +467,7 @@ fn is_escaped_bracket(bytes: &[u8]) -> bool {
     for _ in 0..ESCAPES_MAX {
         text = Escape::Entity.remove(&text).bytes;
     }
-    text.starts_with(b">")
+    text.starts_with(b">") && !text.get(1).is_some_and(u8::is_ascii_alphabetic)
 }
 
 /// Returns whether `text` ends with `; name=`, with or without a quote.
@@ -431,6 +550,10 @@ fn quoted_end(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 fn skip_spaces(bytes: &[u8]) -> &[u8] {
+    // A text that has a space has no `+` in place of one.
+    if bytes.starts_with(b" ") {
+        return bytes.trim_ascii_start();
+    }
     &bytes[bytes.iter().take_while(|it| it.is_ascii_whitespace() || is_space(**it)).count()..]
 }
 
@@ -443,6 +566,7 @@ fn strip_encoded(bytes: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Bytes of a name's prefix.
 const PREFIX_MAX: usize = 64;
 /// Bytes of attributes or headers. WS-Security's `Password` may have a type and a namespace of about 115 each.

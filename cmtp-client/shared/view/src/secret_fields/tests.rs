@@ -60,7 +60,6 @@ fn a_value_is_masked_in_every_usual_notation_and_at_every_cut() {
     for (text, expected) in [
         (r#"{"data":{"accessToken":"abc"}}"#, r#"{"data":{"accessToken":"***"}}"#),
         (r#"{"pwd": 4711,"n":1}"#, r#"{"pwd": ****,"n":1}"#),
-        (r#"{"Password":"cu"#, r#"{"Password":"**"#),
         ("password=a%26b&user=c&client-secret=d", "password=*****&user=c&client-secret=*"),
         ("user=a b&password=c d#é,\"&n=1", "user=a b&password=********&n=1"),
         ("pwd=a b\nuser=c", "pwd=***\nuser=c"),
@@ -96,6 +95,7 @@ fn a_value_is_masked_in_other_notations_and_at_every_cut() {
         "https://app.example/?back=https%3a%2f%2fa%3faccess_token%3d«b»&n=1",
         "data=%7B%22user%22%3A+%22a%22%2C+%22password%22%3A+%22«b%5C%22c%5C%5C»%22%7D",
         "data={%22adminPwd%22:%22«b»%22,%22n%22:1}",
+        r#"{"Password":"«cu»"#,
         "query=mutation%7Bin(password%3A%20%22«b»%22)%7D",
         r#"{"password": ["«a»", "«b»"], "user": ["c"]}"#,
         r#"{"a":"{\"api_key\":[\"«a»\",\"«b»\"],\"n\":1}"}"#,
@@ -214,23 +214,71 @@ fn a_yaml_value_is_masked_on_all_of_its_lines() {
         "n: 1\npassword: «>a»\npwd: «&gt;b»\nuser: c",
         "password:\n  \"«a b»\"\nuser: c",
         "db:\n  password: «a b»\n    «c»\n  user: d",
-        "a: 1\nprivate_key: '«-----BEGIN»\n\n  «Proc-Type: 4\n\n  '»\nuser: b",
+        "a: 1\nprivate_key: '«-----BEGIN»\n«\n  Proc-Type: 4\n\n  »'\nuser: b",
     ] {
         for padding in ["", "\nn: 1"] {
             let marked = format!("{marked}{padding}");
-            let [text, expected] = unmarked(&marked);
-            assert_eq!(assert_hidden(&marked), expected);
+            assert_eq!(assert_hidden(&marked), unmarked(&marked)[1]);
             let json = format!(r#"{{"a":"{0}","b":"{0}","to":"zoe"}}"#, json(&marked));
             let shown = assert_hidden(&json);
             assert!(shown.ends_with(r#"","to":"zoe"}"#), "{shown}");
-            for [text, expected] in [[text, expected], unmarked(&json)] {
-                for cut in 0..text.len() {
-                    let shown = with_mask(&<[_; 2]>::from(text.as_bytes().split_at(cut)));
-                    let mut pairs = shown.bytes().zip(expected.bytes());
-                    assert!(pairs.all(|it| it.0 == b'*' || it.1 != b'*'), "{cut}\n{shown}");
-                }
-            }
+            assert_hidden_at_every_cut(&marked);
+            assert_hidden_at_every_cut(&json);
         }
+    }
+}
+
+#[test]
+fn a_value_is_masked_in_every_style_of_yaml() {
+    // [WHD-6]
+    for marked in [
+        "password: '«it''s-a»'\npwd: '«''b»'\napi_key: ''\nuser: c",
+        "UPDATE users SET password = '«it''s''»', name = 'b'",
+        "password: '«a\\''b\",c\"}d»'\nuser: e",
+        "db: {password: «a b», user: c, pwd: «d»}",
+        "{user: a, password: «b\n    c», pwd: '«d,»\n«\n    e»', n: 1}",
+        "api_key: [«a», '«b]»', «c»]\nuser: d",
+        "n: 1\n\"password\": «a»\npasswd : «b»\n'pwd': «$c»\napi_key: «\\d»\nuser: e",
+        "n: 1\npassword: «a\",b\"}c</d&e=f»\nuser: g",
+        "n: 1\npassword: «a»\n  «[b <c»\nuser: d",
+        "n: 1\npassword: «+#a»\npwd: «+''b»\npasswd: «+#a»\n  «b»\napi_key: [«+&c», «d»]\nuser: e",
+        "[{name: DB_PASSWORD, value: \"«a\\tb»\"}]",
+        "n: 1\npassword: «a</b>c»\napi_key:\n- «d:+e»\nuser: f",
+        "password:\n# a\n  «b»\nuser: c",
+        "api_key:\n  - «a»\nuser: b",
+        "a:\n  api_key:\n  - «'b: c'\n  - d»\n  user: e",
+        "n: 1\nJWT_SECRET: «a»\nRABBITMQ_DEFAULT_PASS: «b»\nexport GITHUB_TOKEN=«c» d",
+        "env:\n- name: DB_PASSWORD\n  value: «a b»\n- name: DB_USER\n  value: c",
+        r#"[{"name":"DB_PASSWORD","value":"«a»"},{"name":"DB_USER","value":"b"}]"#,
+        "[{name: JWT_SECRET, value: «a»}, {name: DB_USER, value: b}]",
+        "data:\n  tls.crt: a\n  tls.key: «b»\n  .dockerconfigjson: «c»\ntype: d",
+        "env:\n  - SMTP_PASSWORD=«a b»\n  - X_PASSWORD=«a&b»\n  - \"Y_PASS=«a b»\"\n  - USER=c",
+    ] {
+        assert_eq!(assert_hidden(marked), unmarked(marked)[1]);
+        let json = format!(r#"{{"a":"{}","to":"zoe"}}"#, json(marked));
+        assert!(assert_hidden(&json).ends_with(r#"","to":"zoe"}"#), "{json}");
+        assert_hidden_at_every_cut(marked);
+    }
+    for marked in [
+        "\u{feff}password: «a»\nuser: b",
+        "m: \"db:\\n\\\n  \\  password: «a»\\n  user: b\"",
+        "m: \"n: 1\\n\\\n  password: «a»\\\n  \\ «b»\\nuser: c\"",
+        "m: \"db:\\n  password:\\\n  \\ «a»\\n  user: b\"",
+        "{password: '«a\\»', pwd: '«b»'}",
+        "{n: 1,\n  password: «a», api_key: [«b»,\n  «c»]}",
+    ] {
+        assert_hidden(marked);
+        assert_hidden_at_every_cut(marked);
+    }
+    assert_hidden(r"{pwd: «\&b», user: c}");
+}
+
+fn assert_hidden_at_every_cut(marked: &str) {
+    let [text, expected] = unmarked(marked);
+    for cut in 0..text.len() {
+        let shown = with_mask(&<[_; 2]>::from(text.as_bytes().split_at(cut)));
+        let mut pairs = shown.bytes().zip(expected.bytes());
+        assert!(pairs.all(|it| it.0 == b'*' || it.1 != b'*'), "{cut}\n{shown}");
     }
 }
 
@@ -527,6 +575,10 @@ fn other_values_are_untouched() {
         "<p>Send the grant_type <code>authorization_code</code> and your password > 8</p>",
         "login(\n  password: $password\n)\npassword:\n  type: string\nhas_password: true\n",
         r#"{"error":"password: too short"}"#,
+        "f({password: password}, { user, password: req.body.password }); pwd = [a, b]",
+        "fn login(user: String, password: String) {\n  \"pwd\": null,\n  pwd: ${DB_PASS}\n}",
+        "NEXT_PAGE_TOKEN=a\nnext_page_token: SplxlOBeZQQYbYS6WxSbIA\nSORT_KEY=b\nUSE_TOKEN=true",
+        "- name: DB_PASSWORD\n  valueFrom:\n    secretKeyRef: {name: a, key: password}",
         "password: |\nuser: a\npwd:\nname: b\nsecret:\n  secretName: SplxlOBeZQQYbYS6WxSbIA\n",
         "password:\n  valueFrom:\n    name: a\napi_key:\n  - name: b\nhas_password: >\n  yes\nn: 1",
         "if not password:\n    return\nPassword:\n  <input>\n| password: | a |\n  b",
