@@ -1,15 +1,17 @@
 //! Several NATS services in one API, and the headers that only some of their requests have.
 
 use cmtp_spec::Status;
+use cmtp_tests::load::Caller;
 use cmtp_tests::mesh::{FORWARDABLE, Mesh};
 use cmtp_tests::witness::until;
 use cmtp_tests::{NatsServer, OutputExt, assert_has, round_trip};
 use futures::StreamExt;
 
-use super::service::Service;
+use super::service::{FAIL, Service};
 use super::{PASSWORD, Shop};
 use crate::api::https::{add_key, with};
 use crate::api::message::Message;
+use crate::api::scene::request;
 
 const PATHS: &str = "paths = { '/orders' = 'nats:acme.orders', '/orders/old' = 'nats:acme.archive', \
                      '/catalog/' = 'nats:acme.items', '/gone' = 'nats:gone' }\n";
@@ -61,7 +63,7 @@ fn each_path_has_its_own_prefix() {
             assert_has(&error, &["404", "belongs to another route"]);
         }
         for path in ["/catalog/login", "/catalog/acme/items/login", "/acme/items/login"] {
-            let call = shop.post(&format!("{path}?q={PASSWORD}"), PASSWORD);
+            let call = shop.post(&format!("{path}?q={PASSWORD}"), PASSWORD).header(FAIL, "401");
             shop.public.proof(shop.public.send(&call).header("cmtp-proof"));
             assert!(!shop.stores(PASSWORD), "{path}");
         }
@@ -127,10 +129,17 @@ fn a_request_has_only_the_further_headers_that_the_node_sets() {
     for line in ["PUT /orders/7", "HEAD /catalog/list", "GET /orders/7"] {
         shop.rejects(&with(&key, line), 405);
     }
-    for (target, method) in [("0xS:shop:catalog:list", "DELETE"), ("0xSW:shop:orders:7", "GET")] {
-        shop.call(target, &["-X", method]).exited(1);
-        shop.assert_nothing_sent();
-    }
+    // The command rejects these calls itself.
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let caller = Caller::new(&scene.node);
+        let connection = caller.connect().await;
+        for (target, method) in [("0xS:shop:catalog:list", "DELETE"), ("0xSW:shop:orders:7", "GET")]
+        {
+            let call = connection.prepare(request(target, &[("http-method", method)])).unwrap();
+            let response = connection.send(&call).await.unwrap();
+            assert_eq!(response.status(), Status::WRITE_FORM_REQUIRED, "{method}");
+        }
+    });
     let delete = |expected: &str| {
         shop.call("0xSW:shop:orders:7", &[&options[..], &["-X", "DELETE"]].concat()).succeeded();
         assert_eq!(further(&shop.service.take_one()), [expected, "cmtp-method: DELETE"]);
