@@ -121,7 +121,8 @@ fn secret_of(via: &str) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn inner_calls_are_ordinary_calls_that_their_parent_lists() {
-    let mut system = System::start("", &["env", "RUST_LOG=trace,access=info"]).await;
+    let mut system =
+        System::start("", &["env", "RUST_LOG=trace,quinn_proto=off,access=info"]).await;
     let did = system.caller.did().to_string();
     let prepared = system.caller.write(&system.connection, "0xSW:shop:create", "order");
     let connection = system.connection.clone();
@@ -541,7 +542,7 @@ async fn only_the_leader_of_a_cluster_takes_inner_calls() {
     // [INR-12]
     let server = NatsServer::start();
     let config = format!("bus = \"{}\"\n{ROUTES}", server.url);
-    let cluster = block_in_place(|| Cluster::start(&config, 2));
+    let cluster = block_in_place(|| Cluster::start(&config, 3));
     let caller = cluster.caller();
     let mut shop = HandService::start(&server.url, "shop").await;
     let mut stock = HandService::start(&server.url, "stock").await;
