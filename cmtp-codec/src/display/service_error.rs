@@ -16,8 +16,10 @@ pub fn service_error_text(layer: &Layer, is_from_peer: bool) -> Option<String> {
         .iter()
         .filter_map(|name| layer.fields().find(|it| it.name.is(name) && !it.value.is_empty()));
     let mut parts = Vec::from_iter(values.map(|it| String::from_utf8_lossy(&it.value)));
-    if layer.step != Step::SERVE || !layer.refuses() || parts.is_empty() && !is_service_error(layer)
-    {
+    // [NAT-64] The last segment of a stream may have a micro error too.
+    let is_of_service =
+        layer.step == Step::SERVE || layer.step == Step::SEGMENT && !parts.is_empty();
+    if !is_of_service || !layer.refuses() || parts.is_empty() && !is_service_error(layer) {
         return None;
     }
     // [HTP-10] The detail has the error in the service's terms, and then says whether the body is omitted.
