@@ -1,9 +1,9 @@
 //! Finds the inner calls of one call in a journal: `cmtp-spec/spec/43-inner-calls.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_codec::inner_calls::{Child, Parents};
-use cmtp_codec::journal::{Commit, Expired, Expiry, Record, read_links};
+use cmtp_codec::journal::{Commit, Degree, Erasure, Expired, Expiry, Record, read_links};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Chain, Digest, Entry, Link, Message, PublicKey};
 use cmtp_spec::{EntryType, Opcode, SECOND, Step, limits};
@@ -25,6 +25,13 @@ struct OpenCall {
     earlier: Vec<Child>,
     /// Its latest entry, with the index.
     latest: Option<(u64, Entry)>,
+}
+
+/// The entries without content that the node's notes account for.
+#[derive(Default)]
+struct Notes {
+    erased: BTreeSet<u64>,
+    expired: Expired,
 }
 
 /// An error from [`find_inner_calls`].
@@ -65,38 +72,40 @@ pub fn find_inner_calls(
     };
     let skew = limits::CLOCK_SKEW_MAX * SECOND;
     let until = message.entry().map_or(u64::MAX, |it| it.time.saturating_add(skew));
-    // Only the listed entries are certain if the node's clock has jumped.
-    let first = root.listed().first().map_or(u64::MAX, |it| it.index);
+    // The node's clock may have jumped.
     let last = root.listed().last().map_or(0, |it| it.index);
     let mut search = DescendantSearch::new(dispatch);
-    let mut expired = Expired::default();
+    let mut notes = Notes::default();
     let mut journal = journal.past_damage();
-    loop {
-        let commit = match journal.read()? {
-            Next::Commit(commit) => commit,
-            Next::End | Next::Broken { .. } => break,
-            _ => continue,
-        };
-        let is_past = commit.time > until && commit.first > last && !search.has_open_call();
-        let has_begun = commit.time.saturating_add(skew) >= since || journal.next_index() > first;
-        if has_begun && !is_past {
+    journal.skip_until(since.saturating_sub(skew));
+    let mut is_at_end = true;
+    while let Some(commit) = next_commit(&mut journal)? {
+        if commit.time.saturating_add(skew) >= since {
             search.push(&commit);
-        } else if is_past && search.evidence.erased.is_empty() {
-            break;
+            notes.read(&commit, &search.evidence);
         }
-        for (index, record) in (commit.first..).zip(&commit.pieces) {
-            if let Some(expiry) = Expiry::read(index, record).filter(|_| has_begun) {
-                expired.note(expiry);
-            }
+        if commit.time > until && commit.first > last && !search.has_open_call() {
+            is_at_end = false;
+            break;
         }
     }
     let mut evidence = search.finish();
-    for (index, (_, has_expired)) in &mut evidence.erased {
-        *has_expired = expired.is_noted(*index);
-    }
     let listed = evidence.calls.iter().chain([&root]).flat_map(TreeCall::listed);
-    let pruned = listed.map(|it| it.index).filter(|it| journal.base().is_pruned(*it)).collect();
-    evidence.pruned = pruned;
+    let listed = BTreeSet::from_iter(listed.map(|it| it.index));
+    evidence.erased.retain(|index, _| listed.contains(index));
+    let mut journal = journal.only_notes();
+    while !is_at_end
+        && !evidence.erased.keys().all(|index| notes.explain(*index))
+        && let Some(commit) = next_commit(&mut journal)?
+    {
+        notes.read(&commit, &evidence);
+    }
+    // [INR-33] Anyone can remove a key from a copy.
+    evidence.erased.retain(|index, (_, has_expired)| {
+        *has_expired = !notes.erased.contains(index);
+        notes.explain(*index)
+    });
+    evidence.pruned = listed.into_iter().filter(|it| journal.base().is_pruned(*it)).collect();
     evidence.is_whole = true;
     Ok(evidence)
 }
@@ -130,6 +139,11 @@ impl DescendantSearch {
     /// Returns whether a descendant has not ended. After a crash, it may end later than its parent.
     pub fn has_open_call(&self) -> bool {
         !self.open.is_empty()
+    }
+
+    /// Forgets the descendants that have not ended, because the search stops before their next entries.
+    pub fn drop_open_calls(&mut self) {
+        self.open.clear();
     }
 
     /// Returns the descendants whose layers match their entries, and the entries without content.
@@ -177,5 +191,33 @@ impl OpenCall {
         call.begin = Some(begin);
         call.earlier = self.earlier;
         Some(call)
+    }
+}
+
+impl Notes {
+    fn read(&mut self, commit: &Commit, evidence: &TreeEvidence) {
+        for (index, record) in (commit.first..).zip(&commit.pieces) {
+            if let Some(expiry) = Expiry::read(index, record) {
+                self.expired.note(expiry);
+            } else if Degree::of(record.entry.entry_type).is_some() {
+                let pieces = Erasure::read(record).unwrap_or_default().pieces;
+                self.erased
+                    .extend(pieces.into_iter().filter(|it| evidence.erased.contains_key(it)));
+            }
+        }
+    }
+
+    fn explain(&self, index: u64) -> bool {
+        self.erased.contains(&index) || self.expired.is_noted(index)
+    }
+}
+
+fn next_commit(journal: &mut Journal) -> Result<Option<Box<Commit>>, AuditError> {
+    loop {
+        match journal.read()? {
+            Next::Commit(commit) => return Ok(Some(commit)),
+            Next::End | Next::Broken { .. } => return Ok(None),
+            _ => {}
+        }
     }
 }

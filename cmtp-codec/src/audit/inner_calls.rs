@@ -51,6 +51,8 @@ pub(crate) struct Trees {
     ended: Joiner<Latest>,
     /// By their first entry.
     open: BTreeMap<u64, (Parents, Latest)>,
+    /// The last entry but one of each unreadable message that is open or was interrupted, by its first entry.
+    unread: BTreeMap<u64, Child>,
 }
 
 /// One entry of a message.
@@ -69,7 +71,15 @@ pub(crate) struct TreeEntry<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Latest {
     child: Child,
+    /// The entry before it, if the call was interrupted. The node may close it after its parent has listed it.
+    before: Option<Child>,
     may_have_effect: bool,
+}
+
+impl Latest {
+    fn is(&self, listed: &Child) -> bool {
+        self.child == *listed || self.before == Some(*listed)
+    }
 }
 
 impl TreeFacts {
@@ -99,7 +109,13 @@ impl Trees {
     ) -> Vec<Finding> {
         let TreeEntry { index, begin, entry, facts, pruned_until } = next;
         self.ended.push(begin, entry);
-        self.open.remove(&begin);
+        let child = Child { index, seal: entry.seal };
+        let before = self.open.remove(&begin).map(|(_, latest)| latest.child);
+        if facts.is_none() && !entry.ends_message() {
+            self.unread.insert(begin, child);
+        } else if !is_interrupted(entry) {
+            self.unread.remove(&begin);
+        }
         // A forwarder's copy has the list of the peer's journal.
         let Some(facts) = facts.filter(|_| !ForwardedTarget::is_opcode(entry.opcode)) else {
             return Vec::new();
@@ -117,8 +133,8 @@ impl Trees {
         {
             faults.push(TreeFault::NoParent);
         }
-        let child = Child { index, seal: entry.seal };
-        let latest = Latest { child, may_have_effect: is_intent || entry.claims_id() };
+        let before = before.filter(|_| is_interrupted(entry));
+        let latest = Latest { child, before, may_have_effect: is_intent || entry.claims_id() };
         if entry.ends_message() {
             let call = EndedCall { begin, index, message_id: entry.message_id, parents };
             faults.extend(self.compare(&call, entry, facts, is_gone));
@@ -157,12 +173,13 @@ impl Trees {
         let named = Vec::from_iter(all.filter(|it| is_child(it.0)).map(|it| it.1));
         // [INR-30] An auditor MUST compare both directions.
         let is_missing = |child: &&Child| {
-            !named.iter().any(|it| it.child == **child)
+            !named.iter().any(|it| it.is(child))
                 && !is_gone(child)
+                && !self.unread.values().any(|it| it == *child)
                 && !self.ended.may_have_dropped(child.index)
         };
         let missing = listed.iter().filter(is_missing).map(|it| TreeFault::Missing(it.index));
-        let unlisted = named.iter().filter(|it| !listed.contains(&it.child));
+        let unlisted = named.iter().filter(|it| !listed.iter().any(|child| it.is(child)));
         let unlisted = unlisted.map(|it| TreeFault::Unlisted(it.child.index));
         // [INR-32]
         let denies_effect = entry.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
@@ -209,7 +226,7 @@ mod tests {
                 children: list
                     .map(|it| Ok(Children(it.split_terminator(',').map(child).collect()))),
             };
-            let flags = match kind.as_bytes().last() {
+            let flags = match kind.trim_end_matches('*').as_bytes().last() {
                 Some(b'?') => EntryFlags::OUTCOME_UNKNOWN,
                 Some(b'-') => EntryFlags::NO_EFFECT,
                 _ => EntryFlags(0),
@@ -225,7 +242,10 @@ mod tests {
                 seal: seal(index),
             };
             let facts = Some(&facts).filter(|_| !kind.ends_with('*'));
-            gone.extend(facts.is_none().then_some(Child { index, seal: entry.seal }));
+            gone.extend(
+                (facts.is_none() && entry.ends_message())
+                    .then_some(Child { index, seal: entry.seal }),
+            );
             let begin = *begins.entry(name).or_insert(index);
             let next = TreeEntry { index, begin, entry: &entry, facts, pruned_until: None };
             findings.extend(trees.push(next, |child| gone.contains(child)));
@@ -241,7 +261,7 @@ mod tests {
     #[test]
     fn a_list_must_have_exactly_the_calls_that_name_its_parent() {
         use TreeFault::{Effect, Missing, NoParent, Unlisted};
-        let table: [(&str, &[(u64, TreeFault)]); 18] = [
+        let table: [(&str, &[(u64, TreeFault)]); 21] = [
             ("exchange:a=", &[]),
             ("exchange:cba exchange:ba=0 exchange:da exchange:a=1,2", &[]),
             ("intent:a intent:ba outcome:ba intent:ca outcome:ca outcome:a=2,4", &[]),
@@ -251,6 +271,10 @@ mod tests {
             // A crash.
             ("intent:a intent:ba outcome:ba intent:ca outcome?:a outcome?:ca", &[]),
             ("exchange:ba exchange:x", &[]),
+            // A full disk.
+            ("intent:a intent:ba outcome?:ba outcome:a=1", &[]),
+            ("intent:a intent*:ba outcome?*:ba outcome:a=1", &[]),
+            ("intent:a intent:ba outcome:ba outcome:a=1", &[(3, Missing(1)), (3, Unlisted(2))]),
             ("exchange:ba exchange:a=0,7", &[(1, Missing(7))]),
             ("exchange:ba exchange:a=0!", &[(1, Missing(0)), (1, Unlisted(0))]),
             ("exchange*:ba exchange:a=0!", &[(1, Missing(0))]),

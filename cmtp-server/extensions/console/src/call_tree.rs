@@ -74,6 +74,9 @@ impl Root {
             bytes += commit.size();
             next = (commit.first + commit.pieces.len() as u64).max(next + 1);
         }
+        if next < source.entries() {
+            search.drop_open_calls();
+        }
         Ok(search.finish())
     }
 

@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use cmtp_codec::journal::{EncryptionKeys, HEADER};
 use cmtp_tests::load::entries;
 use cmtp_tests::{Home, OutputExt, assert_has};
 use serde_json::{Value, json};
@@ -101,7 +102,15 @@ async fn a_replay_shows_the_tree_until_an_erasure_takes_it_with_its_order() {
     let tree = &replay("@ada --archive DATA --json").succeeded().json()["inner_calls"];
     assert_eq!(column(tree, "api"), ["shop", "stock", "shop", "stock"]);
     assert_eq!(tree["calls"][3]["entry"].to_string(), ada.count);
+    assert_eq!(whole.matches("verdict").count(), 1);
+    system.audit(&home, "export DATA @late --with-keys @late.keys").succeeded();
+    let mut keys = std::fs::read(home.file("late.keys")).unwrap();
+    let at = HEADER + EncryptionKeys::LENGTH * ada.reserve.parse::<usize>().unwrap();
+    keys[at..][..EncryptionKeys::LENGTH].fill(0);
+    std::fs::write(home.file("lacking.keys"), keys).unwrap();
     for (line, code, text) in [
+        ("@ada --archive @late --keys @late.keys", 0, "authentic, with 3 of 3 inner calls"),
+        ("@ada --archive @late --keys @lacking.keys", 4, "2 of 3 inner calls, 1 missing"),
         ("@ada", 0, "authentic, with 2 inner calls, not shown"),
         ("@ada @ada-reserve", 0, "authentic, with 1 of 2 inner calls, 1 not shown"),
         ("@ada @bob-reserve", 4, "another call's inner call"),

@@ -115,7 +115,7 @@ impl Replay {
             // The steps of a file that is not authentic are shown before the error.
             match &self.html {
                 Some(path) => write_page(path, exchange, file, &bytes)?,
-                None => self.print_steps(exchange, color)?,
+                None => self.print_steps(exchange, tree.is_some(), color)?,
             }
         }
         if let Some(tree) = tree.filter(|_| !self.format.json) {
@@ -182,11 +182,20 @@ impl Replay {
         Ok(Exit::Success)
     }
 
-    fn print_steps(&self, exchange: &Exchange, color: ColorChoice) -> anyhow::Result<()> {
+    fn print_steps(
+        &self,
+        exchange: &Exchange,
+        has_tree: bool,
+        color: ColorChoice,
+    ) -> anyhow::Result<()> {
         let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
         let mut steps = exchange.walk(terminal::style(&io::stdout(), color));
         let notes = display::known_node(exchange).into_iter().chain(exchange.full_caveats());
         if let Some(verdict) = steps.last_mut() {
+            // The only verdict follows the tree.
+            if has_tree {
+                *verdict = verdict.replacen("verdict  ", "proof    ", 1);
+            }
             verdict.extend(notes.map(|note| format!("    {note}\n")));
         }
         for step in steps {
