@@ -8,7 +8,7 @@ use crate::audit::finding::{Finding, What};
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::inner_calls::{
-    Child, Children, EndedCall, Joiner, Malformed, Parents, WAIT_MAX, is_interrupted,
+    Child, Children, EndedCall, Joiner, Malformed, Parent, Parents, WAIT_MAX, is_interrupted,
 };
 use crate::mesh::ForwardedTarget;
 use crate::receipt::Entry;
@@ -86,6 +86,13 @@ impl TreeFacts {
     /// Reads the layers of a message's first record.
     pub(crate) fn begin(&mut self, links: &[Link]) {
         self.parents = Parents::of(links);
+    }
+
+    pub(crate) fn ancestors(&self) -> &[Parent] {
+        match &self.parents {
+            Some(Ok(parents)) => &parents.0,
+            _ => &[],
+        }
     }
 
     /// Reads the next layer, which has the hash `head`.
@@ -194,7 +201,6 @@ mod tests {
     use cmtp_spec::{Opcode, Status};
 
     use super::*;
-    use crate::inner_calls::Parent;
 
     /// Audits entries such as `intent:ba` or `outcome:a=1,2`, and returns the findings.
     ///

@@ -7,6 +7,7 @@ use cmtp_spec::{SECOND, Status, limits};
 use crate::audit::calls::{CallFacts, WithheldParts};
 use crate::audit::gaps::GapKind;
 use crate::fqmn::is_write;
+use crate::inner_calls::WAIT_MAX;
 use crate::receipt::Entry;
 
 /// A setting that makes a node withhold content.
@@ -45,7 +46,15 @@ impl Withholdings {
         let api = || call.api.clone().unwrap_or_default();
         // [HTP-44] [EXP-3]
         let is_rejected = !call.is_dispatched && last.status >= Status::BAD_REQUEST;
-        let may_lack_all = is_rejected || call.is_about_proof || applies(Withholding::Paths(api()));
+        // [INR-16] The setting may have ended while the ancestor ran.
+        let is_inherited = call.tree.ancestors().iter().any(|parent| {
+            let end = self.0.get(&Withholding::Paths(parent.api.clone()));
+            end.is_some_and(|end| *end >= admitted.saturating_sub(WAIT_MAX))
+        });
+        let may_lack_all = is_rejected
+            || call.is_about_proof
+            || is_inherited
+            || applies(Withholding::Paths(api()));
         let is_limited = !is_write(last.opcode) && applies(Withholding::LargeResponses(api()));
         // [MSH-29]
         let may_lack_secrets =

@@ -153,6 +153,20 @@ async fn a_replay_shows_the_tree_until_an_erasure_takes_it_with_its_order() {
     system.assert_audit_is_sound();
 }
 
+/// [AUD-33] [INR-16]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_withheld_paths_of_an_ancestor_explain_what_an_inner_call_lacks() {
+    let mut system = System::start("", &[]).await;
+    let (outer, payment) = system.order("0xSW:shop:pay").await;
+    let inner = payment.call("stock.reserve", "card");
+    system.stock.next().await.reply("done").await;
+    inner.await.unwrap();
+    payment.reply("").await;
+    outer.await.unwrap();
+    let verdict = system.audit(&Home::empty(), "verify DATA --pin DID").succeeded().out();
+    assert_has(&verdict, &["except for 2 partly withheld calls"]);
+}
+
 /// [INR-31] [INR-33] [INR-34]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_leaves_unconfirmed_calls_and_orphans_that_can_be_erased() {

@@ -68,7 +68,7 @@ export async function showCall(api, { call, of: user, filters }, formats, signal
     /** @type {Detail} */
     const detail = await response.json();
     const article = articleOf(detail, api, response.headers.get("cmtp-trace"));
-    if (detail.inner_calls) article.querySelector(".columns")?.before(treeOf(detail.inner_calls, call));
+    if (detail.inner_calls) article.querySelector("header")?.after(treeOf(detail.inner_calls, call));
     if (detail.is_open) return show(article, sealedPart);
     for (const body of ["request", "response"]) {
       const card = article.querySelector(`.${body}:has(.body):not(:has(.absent.open))`);
