@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"cmtp"
@@ -31,6 +32,10 @@ type order struct {
 
 func (s *shop) create(request micro.Request, call cmtp.Caller) {
 	key := request.Headers().Get("idempotency-key")
+	if call.User == "" {
+		// Over QUIC, a retry has the same ID.
+		key = call.Caller + "/" + call.MessageID
+	}
 	if key == "" {
 		request.Error("400", "send the header Idempotency-Key", nil)
 		return
@@ -74,7 +79,8 @@ func (s *shop) inner(call cmtp.Caller, subject, key string, body []byte) ([]byte
 	message.Header.Set("idempotency-key", key)
 	message.Data = body
 	reply, err := s.nats.RequestMsg(message, time.Until(call.Deadline))
-	if err != nil {
+	// After such an error, this call or an earlier one may have had an effect.
+	if err != nil || strings.HasPrefix(reply.Header.Get(micro.ErrorCodeHeader), "5") {
 		return nil, &failure{"500", "the order is not complete; send it again with the same key"}
 	}
 	if code := reply.Header.Get(micro.ErrorCodeHeader); code != "" {
