@@ -212,6 +212,24 @@ async fn inner_calls_are_ordinary_calls_that_their_parent_lists() {
     assert_eq!(system.stored("card "), 0);
     assert_eq!(system.stored(&format!("shop:{}:", order.header("cmtp-message-id").unwrap())), 2);
 
+    // [INR-16] A masked password stays masked under other names, on every level.
+    let login = request("0xSW:shop:create").body(r#"{"password": "correct-horse"}"#);
+    let outer = send(&system.connection, login);
+    let order = system.shop.next().await;
+    let inner = order.call("shop.again", r#"{"note": "correct-horse"}"#);
+    let child = system.shop.next().await;
+    let innermost =
+        child.call_with("stock.reserve", &[("X-Note", "correct-horse")], "a correct-horse");
+    let grandchild = system.stock.next().await;
+    assert_eq!(grandchild.message.payload, "a correct-horse");
+    grandchild.reply("got correct-horse").await;
+    assert_eq!(innermost.await.unwrap().payload, "got correct-horse");
+    child.reply("").await;
+    inner.await.unwrap();
+    order.reply("").await;
+    assert!(outer.await.unwrap().is_success());
+    assert_eq!(system.stored("correct-horse"), 0);
+
     // [INR-11]
     assert_eq!((secret_of(&via).len(), system.stored(secret_of(&via))), (32, 0));
     assert_eq!(system.stored("swordfish"), 0);

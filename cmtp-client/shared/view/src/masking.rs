@@ -21,6 +21,8 @@ pub struct Masker {
     response: Direction,
     /// The secrets of the request, which the response may repeat.
     echoes: Vec<Vec<u8>>,
+    /// The number of first `echoes` that come from ancestors, and that the request may repeat too.
+    inherited: usize,
 }
 
 /// The parts that a reader masks, in the order of their cost. Exhaustive, because a layer has no others.
@@ -82,21 +84,35 @@ enum Found {
 impl Masker {
     /// Creates the search for a call with these secret headers, whose credentials the response may repeat.
     pub fn new(secrets: Option<&Secrets>) -> Self {
-        let mut masker = Self::default();
+        Self::default().with_headers(secrets)
+    }
+
+    /// [INR-16] Creates the search for an inner call of this call, whose service may pass on the secrets of
+    /// its request under any name.
+    #[must_use]
+    pub fn for_inner_call(&self, secrets: Option<&Secrets>) -> Self {
+        let echoes = self.echoes.clone();
+        Self { inherited: echoes.len(), echoes, ..Self::default() }.with_headers(secrets)
+    }
+
+    fn with_headers(mut self, secrets: Option<&Secrets>) -> Self {
         // Pages repeat the others by design.
         let is_credential = |name: &str| name != "cookie" && !name.contains("srf");
         for (_, value) in
             secrets.into_iter().flat_map(Secrets::iter).filter(|it| is_credential(it.0))
         {
-            credential_texts(value).for_each(|it| masker.add_echo(&it));
+            credential_texts(value).for_each(|it| self.add_echo(&it));
         }
-        masker
+        self
     }
 
     /// Adds a secret of the request, unless it is short enough to occur in a response by chance.
     fn add_echo(&mut self, secret: &[u8]) {
         let is_new = !self.echoes.iter().any(|it| it == secret);
-        if ECHO_LENGTHS.contains(&secret.len()) && self.echoes.len() < ECHOES_MAX && is_new {
+        if ECHO_LENGTHS.contains(&secret.len())
+            && self.echoes.len() < self.inherited + ECHOES_MAX
+            && is_new
+        {
             self.echoes.push(secret.to_vec());
         }
     }
@@ -126,7 +142,7 @@ impl Masker {
         }
         self.begin(layer);
         let (side, echoes) = match is_request {
-            true => (&mut self.request, &[][..]),
+            true => (&mut self.request, &self.echoes[..self.inherited]),
             false => (&mut self.response, &self.echoes[..]),
         };
         let is_piece = matches!(layer.step, Step::INPUT | Step::SEGMENT);

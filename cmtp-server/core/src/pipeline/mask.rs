@@ -1,7 +1,6 @@
 //! Masks passwords and tokens in the journal's copy of a call: `cmtp-spec/spec/42-withheld.md`.
 
 use bytes::Bytes;
-use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Masked, MaskedDigest, MaskedPart};
 use cmtp_codec::{Layer, PublicKey};
 use cmtp_server_store::node_keys::encrypt;
@@ -20,7 +19,7 @@ pub(super) struct Masking {
     /// The key that opens the boxes.
     owner: PublicKey,
     is_forwarder: bool,
-    masker: Masker,
+    pub(super) masker: Masker,
     unnamed: MaskedDigest,
     /// The frames that are not journalled yet. One without a box only withholds its parts.
     pub(super) frames: Vec<Masked>,
@@ -50,8 +49,7 @@ pub(super) struct Prepared {
 }
 
 impl Masking {
-    pub(super) fn new(owner: PublicKey, is_forwarder: bool, secrets: Option<&Secrets>) -> Self {
-        let masker = Masker::new(secrets);
+    pub(super) fn new(owner: PublicKey, is_forwarder: bool, masker: Masker) -> Self {
         let unnamed = MaskedDigest::default();
         Self { owner, is_forwarder, masker, unnamed, frames: Vec::new() }
     }
@@ -164,7 +162,7 @@ mod tests {
         // [WHD-7] No point of the curve has y = 2.
         let mut owner = PublicKey([0; 32]);
         owner.0[0] = 2;
-        let mut masking = Masking::new(owner, false, None);
+        let mut masking = Masking::new(owner, false, Masker::default());
         let layer =
             |step| Layer::new(step, owner, 1, Salt([1; 16])).with_body(Salt([2; 16]), "pwd=a");
         let withheld = Withheld::default();

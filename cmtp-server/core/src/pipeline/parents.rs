@@ -15,6 +15,7 @@ use cmtp_server_store::clock;
 use cmtp_server_store::quota::Payer;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{EntryFlags, EntryType, Status, binding, limits};
+use cmtp_view::Masker;
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +43,8 @@ pub(super) struct ParentCall<'a> {
     pub(super) is_write: bool,
     /// Whether the journal lacks its request or its response.
     pub(super) withholds: bool,
+    /// Knows the secrets in the requests of the call and its ancestors.
+    pub(super) masker: Masker,
     /// In microseconds since 1970.
     pub(super) deadline: u64,
 }
@@ -53,6 +56,7 @@ struct Parent {
     outer: Arc<OuterCall>,
     is_write: bool,
     withholds: bool,
+    masker: Masker,
     deadline: u64,
     ended: CancellationToken,
     running: TaskTracker,
@@ -94,7 +98,7 @@ impl Parents {
 
     /// [INR-11] Makes a secret for `call`. The intent of a write must be durable.
     pub(super) fn open(&self, call: ParentCall<'_>) -> Result<Box<OpenParent>, NoEntropy> {
-        let ParentCall { name, child, caller, payer, is_write, withholds, deadline } = call;
+        let ParentCall { name, child, caller, payer, is_write, withholds, masker, deadline } = call;
         let mut secret = [0; 16];
         entropy::fill(&mut secret)?;
         let secret = HEXLOWER.encode(&secret);
@@ -112,6 +116,7 @@ impl Parents {
             outer,
             is_write,
             withholds,
+            masker,
             deadline,
             ended: CancellationToken::new(),
             running: TaskTracker::new(),
@@ -222,6 +227,10 @@ impl Child {
 
     pub(super) fn withholds(&self) -> bool {
         self.parent.withholds
+    }
+
+    pub(super) fn parents_masker(&self) -> &Masker {
+        &self.parent.masker
     }
 
     /// Returns the private fields of the admit layer.

@@ -29,7 +29,7 @@ use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Retry,
     Status, Step, binding,
 };
-use cmtp_view::BodyText;
+use cmtp_view::{BodyText, Masker};
 
 pub(super) use self::group::SegmentGroup;
 use crate::config::Withheld;
@@ -199,7 +199,8 @@ impl<'a> ResponseBuilder<'a> {
         let is_for_api =
             ForwardedTarget::of(self.origin).is_some_and(|it| it.inner.opcode() == Opcode::SW);
         let masks = is_for_api && self.ledger.journal.takes_masked();
-        self.message.masking = masks.then(|| Box::new(Masking::new(self.box_owner, true, None)));
+        self.message.masking =
+            masks.then(|| Box::new(Masking::new(self.box_owner, true, Masker::default())));
     }
 
     /// [MSH-23] Makes a rejection of this forwarded write final, unless a retry may succeed later.
@@ -295,7 +296,11 @@ impl<'a> ResponseBuilder<'a> {
             return Ok(());
         }
         let is_forwarder = ForwardedTarget::is_opcode(self.opcode);
-        let masking = Box::new(Masking::new(self.box_owner, is_forwarder, self.request_secrets));
+        let masker = match self.child {
+            Some(child) => child.parents_masker().for_inner_call(self.request_secrets),
+            None => Masker::new(self.request_secrets),
+        };
+        let masking = Box::new(Masking::new(self.box_owner, is_forwarder, masker));
         let bytes = masking_cost(self.origin);
         if !self.offloads(bytes) {
             return self.message.start_masking(masking, self.origin);
@@ -372,7 +377,11 @@ impl<'a> ResponseBuilder<'a> {
     ) -> Result<(), Fault> {
         let api = ApiName::in_target(target.target()).ok_or(Fault::Internal)?.to_owned();
         let dispatch = self.message.chain.head();
+        // A path in `keep-secrets` has no masker, but passes on the secrets of its ancestors.
+        let masker = self.message.masking.as_ref().map(|it| &it.masker);
+        let masker = masker.or(self.child.map(Child::parents_masker));
         self.parent = Some(parents.open(ParentCall {
+            masker: masker.map(|it| it.for_inner_call(None)).unwrap_or_default(),
             name: inner_calls::Parent { api, message_id: self.message_id, dispatch },
             child: self.child,
             caller,
