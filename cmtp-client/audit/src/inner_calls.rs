@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cmtp_codec::inner_calls::{Child, Parents};
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expired, Expiry, Record, read_links};
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Chain, Digest, Entry, Link, Message, PublicKey};
+use cmtp_codec::{Chain, Digest, Entry, KeyList, Link, Message, PublicKey, Seal};
 use cmtp_spec::{EntryType, Opcode, SECOND, Step, limits};
 use cmtp_view::{TreeCall, TreeEvidence};
 
@@ -14,6 +14,8 @@ use crate::{AuditError, Journal, Next};
 /// Collects the descendants of one call from the commits that it is given.
 pub struct DescendantSearch {
     dispatch: Digest,
+    /// The keys that may have sealed a descendant. They need no trust, because F binds the layers with any key.
+    sealers: BTreeSet<[u8; 32]>,
     /// The descendants that have not ended, by their first entry.
     open: BTreeMap<u64, OpenCall>,
     evidence: TreeEvidence,
@@ -74,7 +76,7 @@ pub fn find_inner_calls(
     let until = message.entry().map_or(u64::MAX, |it| it.time.saturating_add(skew));
     // The node's clock may have jumped.
     let last = root.listed().last().map_or(0, |it| it.index);
-    let mut search = DescendantSearch::new(dispatch);
+    let mut search = DescendantSearch::new(dispatch, &message.seal);
     let mut notes = Notes::default();
     let mut journal = journal.past_damage();
     journal.skip_until(since.saturating_sub(skew));
@@ -111,13 +113,20 @@ pub fn find_inner_calls(
 }
 
 impl DescendantSearch {
-    /// Starts a search below the call whose dispatch layer has the hash `dispatch`.
-    pub fn new(dispatch: Digest) -> Self {
-        Self { dispatch, open: BTreeMap::new(), evidence: TreeEvidence::default() }
+    /// Starts a search below the call whose dispatch layer has the hash `dispatch`, and that has `seal`.
+    pub fn new(dispatch: Digest, seal: &Seal) -> Self {
+        let listed = seal.keys.iter().flat_map(|list| &list.keys).map(|it| it.key.0);
+        let sealers = listed.chain([seal.key.0]).collect();
+        Self { dispatch, sealers, open: BTreeMap::new(), evidence: TreeEvidence::default() }
     }
 
     /// Reads the next commit.
     pub fn push(&mut self, commit: &Commit) {
+        // After a rotation, the node seals a running call with a key that none of its layers names.
+        for record in commit.pieces.iter().filter(|it| it.entry.entry_type == EntryType::KEYS) {
+            let list = record.hidden.content(&record.entry.seal).map(KeyList::from_bytes);
+            self.sealers.extend(list.iter().flatten().flat_map(|it| &it.keys).map(|it| it.key.0));
+        }
         for (index, record) in (commit.first..).zip(&commit.pieces) {
             let entry = &record.entry;
             if !entry.is_of_message() || !matches!(entry.opcode, Opcode::S | Opcode::SW) {
@@ -165,13 +174,13 @@ impl DescendantSearch {
             call.chain.push(link).ok()?;
         }
         call.links.extend(links);
-        // The node writes every layer of an inner call, and seals with the key of one.
-        let is_sealer = |link: &Link| match entry.entry_type {
+        let is_sealer = |key: PublicKey| match entry.entry_type {
             EntryType::INTENT => call.chain.head() == entry.seal,
-            EntryType::SEGMENT => call.chain.interim_seal(&link.actor()) == entry.seal,
-            _ => call.chain.seal(&link.actor()) == entry.seal,
+            EntryType::SEGMENT => call.chain.interim_seal(&key) == entry.seal,
+            _ => call.chain.seal(&key) == entry.seal,
         };
-        if !call.links.iter().rev().any(is_sealer) {
+        let actor = call.links.last().map(Link::actor);
+        if !actor.into_iter().chain(self.sealers.iter().copied().map(PublicKey)).any(is_sealer) {
             return None;
         }
         let before = call.latest.replace((index, *entry));

@@ -53,6 +53,7 @@ pub struct TreeCall {
     message_id: Option<[u8; 16]>,
     /// The method, the API and the path, safe for a terminal.
     request: String,
+    /// The user, or else the caller's DID.
     user: Option<String>,
     status: Status,
     dispatch: Option<Digest>,
@@ -339,7 +340,11 @@ impl TreeCall {
             seal,
             message_id: entry.map(|it| it.message_id),
             request: request.unwrap_or_else(|| "(request withheld)".to_owned()),
-            user: Door::of(links).and_then(|door| door.user_id().map(str::to_owned)),
+            user: match Door::of(links) {
+                Some(door) => door.user_id().map(str::to_owned),
+                // A withheld admit layer may be that of a door.
+                None => admit.and(links.first()).map(|origin| origin.actor().to_string()),
+            },
             status: statuses.rfind(|it| *it != Status::NONE).unwrap_or(Status::NONE),
             dispatch: dispatch_hash(links),
             children: Children::of(links),

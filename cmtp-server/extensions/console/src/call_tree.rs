@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cmtp_client_audit::DescendantSearch;
 use cmtp_client_audit::summary::CallRow;
 use cmtp_client_door::Problem;
-use cmtp_codec::{Digest, Link, Message};
+use cmtp_codec::{Digest, Link, Message, Seal};
 use cmtp_spec::{SECOND, Step, binding};
 use cmtp_view::{CallTree, TreeCall, TreeEvidence};
 use serde_json::Value;
@@ -20,6 +20,7 @@ use crate::worker;
 pub(super) struct Root {
     call: TreeCall,
     dispatch: Digest,
+    seal: Seal,
     /// The time of its dispatch layer.
     time: u64,
 }
@@ -32,7 +33,12 @@ impl Root {
         let is_forwarded = message.links.iter().any(|link| link.step() == Step::CHECK);
         dispatch.literal(binding::NATS_SUBJECT).filter(|_| !is_forwarded)?;
         let call = TreeCall::of(message);
-        Some(Self { dispatch: call.as_parent()?, call, time: dispatch.time })
+        Some(Self {
+            dispatch: call.as_parent()?,
+            call,
+            seal: message.seal.clone(),
+            time: dispatch.time,
+        })
     }
 
     /// Returns the tree of the call, or `null` if it has no inner calls.
@@ -63,7 +69,7 @@ impl Root {
             true => row.begin,
             false => source.entries_before_block(self.time.saturating_sub(SECOND))?.min(row.begin),
         };
-        let mut search = DescendantSearch::new(self.dispatch);
+        let mut search = DescendantSearch::new(self.dispatch, &self.seal);
         let mut next = start;
         let mut bytes = 0;
         while (next <= own || search.has_open_call()) && next < source.entries() && bytes < READ_MAX

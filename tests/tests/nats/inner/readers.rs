@@ -25,7 +25,13 @@ impl System {
         let outer = send(&self.connection, request("0xSW:shop:create").body(body));
         let order = self.shop.next().await;
         let inner = order.call("stock.reserve", &format!("tea-of-{}", name.len()));
-        self.stock.next().await.reply("reserved").await;
+        let reserve = self.stock.next().await;
+        // This inner call is sealed with a key that none of its layers names.
+        if name == "zo" {
+            block_in_place(|| self.node.cmtpd(&["keys", "rotate"])).succeeded();
+            block_in_place(|| self.node.await_log("switched to a new key list"));
+        }
+        reserve.reply("reserved").await;
         inner.await.unwrap();
         let inner = order.call("shop.again", "");
         let again = self.shop.next().await;
@@ -102,6 +108,7 @@ async fn a_replay_shows_the_tree_until_an_erasure_takes_it_with_its_order() {
     let tree = &replay("@ada --archive DATA --json").succeeded().json()["inner_calls"];
     assert_eq!(column(tree, "api"), ["shop", "stock", "shop", "stock"]);
     assert_eq!(tree["calls"][3]["entry"].to_string(), ada.count);
+    assert_has(&whole, &[&format!("200  {}  entry {}", system.caller.did(), ada.outer)]);
     assert_eq!(whole.matches("verdict").count(), 1);
     system.audit(&home, "export DATA @late --with-keys @late.keys").succeeded();
     let mut keys = std::fs::read(home.file("late.keys")).unwrap();
@@ -113,6 +120,7 @@ async fn a_replay_shows_the_tree_until_an_erasure_takes_it_with_its_order() {
         ("@ada --archive @late --keys @lacking.keys", 4, "2 of 3 inner calls, 1 missing"),
         ("@ada", 0, "authentic, with 2 inner calls, not shown"),
         ("@ada @ada-reserve", 0, "authentic, with 1 of 2 inner calls, 1 not shown"),
+        // The inner call is swapped, or else missing.
         ("@ada @bob-reserve", 4, "another call's inner call"),
         (
             "@ada --archive @early --keys @early.keys",
