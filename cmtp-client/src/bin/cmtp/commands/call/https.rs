@@ -256,7 +256,8 @@ fn exit_after(last: &Layer, is_write: bool) -> Exit {
     }
     // [INL-13]
     if last.has(LayerFlags::CUT) {
-        say!("cmtp: the stream was cut before its end: {detail}");
+        let cause = cmtp_view::service_error_text(last, false).unwrap_or(detail);
+        say!("cmtp: the stream was cut before its end: {cause}");
         return Exit::Cut;
     }
     match cmtp_view::service_error_text(last, false) {
