@@ -12,7 +12,7 @@ import threading
 import unittest
 from pathlib import Path
 
-from blocks import ROOT, first
+from blocks import ROOT, fenced, first
 from shell import LISTENS, Shell, await_port, until
 
 TESTS = ROOT / "tests/tests"
@@ -177,6 +177,21 @@ class Guides(Page):
             self.assertIn("Hello, api_key/acme!", shell.type(f"{curl} -d x https://localhost:8443/hello"))
             shell.stop()
 
+    def test_nats_services(self):
+        shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")])
+        route = next(text for language, text in fenced("guides/nats-services.md") if language == "toml" and "streams" in text)
+        shell.write("cmtpd.toml", route)
+        shell.save("guides/nats-services.md", "async def invoice", "invoice.py")
+        shell.save("guides/nats-services.md", "async def watch", "watch.py")
+        shell.write("main.py", STREAMING_SHOP)
+        shell.type("cat invoice.py watch.py main.py >shop.py && head -c 1500000 /dev/urandom >invoice.pdf")
+        shell.start("nats-server", "Server is ready")
+        shell.start("python3 -u shop.py", "is ready")
+        shell.start("cmtpd serve --config cmtpd.toml --bus nats://127.0.0.1:4222 --https localhost:8443")
+        curl = f"curl -fsS --cacert ~/.local/share/cmtpd/certificates/localhost.pem -H 'x-api-key: {shell.value('cmtpd api-key add acme')}'"
+        shell.type(f"{curl} https://localhost:8443/orders/invoice | cmp - invoice.pdf")
+        shell.start(f"{curl} -N -H 'accept: text/event-stream' https://localhost:8443/orders/watch", "data: shipped")
+
     def test_nodejs(self):
         shell = self.shell()
         library = Path(os.environ["CMTP_BIN"], "libcmtp_node.so")
@@ -258,6 +273,23 @@ class Guides(Page):
         shell.type("export CI_DID=$(cmtp id show ci) CMTP_URL=cmtp://$(cmtpd did)@127.0.0.1 CMTP_IDENTITY=@ci.persona")
         self.assertIn('{"id": 7}', shell.run("guides/service-accounts.md", "cmtpd grant"))
 
+
+STREAMING_SHOP = """
+import asyncio, nats
+
+async def main():
+    global nc
+    nc = await nats.connect()
+    await nc.subscribe("shop.orders.invoice", cb=invoice)
+    await nc.subscribe("shop.orders.watch", cb=watch)
+    await nc.flush()
+    print("shop is ready")
+    while True:
+        await nc.publish("events." + b"api_key/acme".hex(), b"shipped")
+        await asyncio.sleep(0.1)
+
+asyncio.run(main())
+"""
 
 STREAM = """
 import asyncio, sys, nats

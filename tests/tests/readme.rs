@@ -134,6 +134,7 @@ other_blocks! {
     blocks_implementing: "implementing.md",
     blocks_jetstream: "jetstream.md",
     blocks_monitoring: "monitoring.md",
+    blocks_nats_services: "nats-services.md",
     blocks_oidc: "oidc.md",
     blocks_personas: "personas.md",
     blocks_service_accounts: "service-accounts.md",
