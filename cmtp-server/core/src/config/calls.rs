@@ -5,7 +5,7 @@ use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of};
 use super::nats_route::nats_prefixes;
-use super::route::RouteEntry;
+use super::route::{RouteEntry, nats_subject};
 use super::{Config, ConfigError, Destination, HttpRouteError, NatsRoute, RouteConfig};
 
 /// A path of an API that a service may call, with all paths below it.
@@ -72,6 +72,18 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             return Err(ConfigError::Http { target: route.target.to_string(), error });
         }
     }
+    // [NAT-60] A service could name such a subject for the node's answer.
+    let is_inbox = |route: &&RouteConfig| {
+        let prefixes = nats_prefixes(route).iter().map(|it| it.subject.as_str());
+        prefixes.chain(nats_subject(route)).any(|it| it.starts_with('_'))
+    };
+    let mut apis = config.routes.iter().filter_map(api_of);
+    if apis.any(|api| !api.calls.is_empty() || !api.streams.is_empty())
+        && let Some(route) = config.routes.iter().find(is_inbox)
+    {
+        let error = HttpRouteError::ApiKey { key: "to", expected: NO_INBOX };
+        return Err(ConfigError::Http { target: route.target.to_string(), error });
+    }
     Ok(())
 }
 
@@ -114,6 +126,7 @@ fn contains<'a>(outer: &'a RouteConfig, inner: &'a RouteConfig) -> bool {
         && subjects(outer).any(|wide| subjects(inner).any(|it| includes(wide, it)))
 }
 
+const NO_INBOX: &str = "no subject may begin with _ while a route has `calls` or `streams`";
 const EXPECTED_PATHS: &str = "expected an API and a path, such as \"stock/reserve\", or \"stock\" for the whole \
     API, with only letters, digits, - and _ between the slashes";
 
@@ -167,6 +180,13 @@ mod tests {
             stock("shopstock", "shop.stock", "within the prefix"),
             stock("to = 'nats:shopstock'", "paths = { '/a' = 'nats:shop.a' }", "within the prefix"),
             (SHOP.to_owned(), with_issuer, "named service"),
+            // [NAT-60]
+            stock("shopstock", "_stock", "begin with _"),
+            shop(
+                "nats:shop'\ncalls = ['stock/a/b', 'shop']",
+                "nats:_a'\nstreams = ['/a']",
+                "begin with _",
+            ),
         ]) {
             let message = config(&shop, &stock).map(drop).unwrap_err().to_string();
             assert!(message.contains(expected), "{shop} {stock}: {message}");
