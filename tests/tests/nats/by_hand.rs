@@ -35,6 +35,16 @@ impl HandService {
         let message = tokio::time::timeout(PATIENCE, self.requests.next()).await;
         Received { client: self.client.clone(), message: message.expect("no request").unwrap() }
     }
+
+    /// Skips the requests of earlier attempts, which have another body.
+    pub(crate) async fn next_with(&mut self, body: &str) -> Received {
+        loop {
+            let request = self.next().await;
+            if request.message.payload == body.as_bytes() {
+                return request;
+            }
+        }
+    }
 }
 
 impl Received {

@@ -28,6 +28,7 @@ api = "shop"
 to = "nats:shop"
 reads = ["/list"]
 refusals = "no-effect"
+timeout-ms = 120000
 withhold-request = ["/pay"]
 streams = ["/watch"]
 calls = ["stock/reserve", "stock/count", "stock/locked", "shop/again", "absent"]
@@ -35,6 +36,7 @@ calls = ["stock/reserve", "stock/count", "stock/locked", "shop/again", "absent"]
 api = "stock"
 to = "nats:stock"
 reads = ["/count"]
+timeout-ms = 120000
 refusals = "no-effect"
 [[route]]
 api = "absent"
@@ -375,19 +377,38 @@ async fn no_child_outlives_its_parent() {
     }
 
     // [INR-15] A child has its parent's deadline, and the secret ends then.
-    let outer =
-        send(&system.connection, request("0xSW:shop:create").valid_for(Duration::from_secs(3)));
-    let order = system.shop.next().await;
-    let inner = order.call("stock.reserve", "").await.unwrap();
-    let answer = outer.await.unwrap();
+    let (answer, order, inner) = expire_during_a_child(&mut system).await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
-    // On a very slow machine, the deadline passes before the inner call is sent.
-    if code(&inner) == Some("504") {
-        assert!(header(&inner, ERROR_TEXT).unwrap().ends_with("its outcome is unknown"));
-        assert_eq!(system.statuses(&answer), [504]);
-    }
+    assert_eq!(code(&inner), Some("504"));
+    assert!(header(&inner, ERROR_TEXT).unwrap().ends_with("its outcome is unknown"));
+    assert_eq!(system.statuses(&answer), [504]);
     assert_eq!(code(&order.call("stock.reserve", "").await.unwrap()), Some("403"));
     system.assert_audit_is_sound();
+}
+
+/// Lets a call expire while its inner write runs. Returns its response, its request and the inner reply.
+async fn expire_during_a_child(system: &mut System) -> (Answer, Received, async_nats::Message) {
+    // On a busy machine, the deadline can pass before the inner call is sent.
+    for seconds in [3, 10, 30] {
+        let body = seconds.to_string();
+        let request = request("0xSW:shop:create").body(body.clone());
+        let mut running = None;
+        let serve = async {
+            let order = system.shop.next_with(&body).await;
+            let inner = order.call("stock.reserve", &body);
+            system.stock.next_with(&body).await;
+            running = Some((order, inner));
+            std::future::pending::<()>().await;
+        };
+        let answer = tokio::select! {
+            answer = system.connection.call(request.valid_for(Duration::from_secs(seconds))) => answer,
+            () = serve => unreachable!(),
+        };
+        if let (Ok(answer), Some((order, inner))) = (answer, running) {
+            return (answer, order, inner.await.unwrap());
+        }
+    }
+    panic!("no call expired during its inner call");
 }
 
 /// Replies to `request` as the server does if a subject has no subscribers.
@@ -563,18 +584,38 @@ async fn only_the_leader_of_a_cluster_takes_inner_calls() {
     let cluster = block_in_place(|| Cluster::start(&config, 3));
     let caller = cluster.caller();
     let mut shop = HandService::start(&server.url, "shop").await;
-    let mut stock = HandService::start(&server.url, "stock").await;
+    listen(&shop.client, "stock.reserve", async |client, request| {
+        client.publish(request.reply.unwrap(), "done".into()).await.unwrap();
+    })
+    .await;
     let mut earlier: Option<String> = None;
     for _ in 0..2 {
-        let outer = send(&caller.connect().await, request("0xSW:shop:create"));
-        let order = shop.next().await;
-        let inner = order.call("stock.reserve", "");
-        stock.next().await.reply("done").await;
-        assert_eq!(inner.await.unwrap().payload, "done");
-        order.reply("").await;
-        let answer = outer.await.unwrap();
-        assert_eq!(Children::of(&answer.replay().message.links).unwrap().unwrap().0.len(), 1);
-        match earlier.replace(order.via()) {
+        let mut via = String::new();
+        // On a busy machine, an election can interrupt any call.
+        until("a leader completes a tree", async || {
+            let connection = caller.connect().await;
+            let serve = async {
+                loop {
+                    let order = shop.next().await;
+                    via = order.via();
+                    let inner = order.call("stock.reserve", "").await;
+                    let is_done = inner.is_ok_and(|it| it.payload == "done");
+                    order.reply(if is_done { "done" } else { "failed" }).await;
+                }
+            };
+            let answer = tokio::select! {
+                answer = connection.call(request("0xSW:shop:create")) => answer.ok(),
+                () = serve => None,
+            };
+            let Some(answer) = answer.filter(|it| it.is_success() && it.body().unwrap() == "done")
+            else {
+                return false;
+            };
+            assert_eq!(Children::of(&answer.replay().message.links).unwrap().unwrap().0.len(), 1);
+            true
+        })
+        .await;
+        match earlier.replace(via) {
             None => drop(block_in_place(|| cluster.command(&["cluster", "transfer"]))),
             Some(via) => until_nobody_answers(&shop, &via).await,
         }

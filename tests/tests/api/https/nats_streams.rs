@@ -79,6 +79,36 @@ impl Shop {
         self.exchange(subject, self.connection.call(request), serve).await.0.unwrap()
     }
 
+    /// Asserts the summary of a stream of `brief` that stalls after `steps`.
+    ///
+    /// On a busy machine, the timeout can pass before the first chunk, so such a call is repeated.
+    async fn assert_stalls(
+        &self,
+        subject: &str,
+        request: fn(&str) -> Request,
+        steps: &[Step],
+        expected: &str,
+    ) {
+        let mut requests = self.client.subscribe(subject.to_owned()).await.unwrap();
+        round_trip(&self.client).await;
+        let serve = async {
+            while let Some(request) = requests.next().await {
+                self.send(&request, steps).await;
+            }
+        };
+        let calls = until(subject, async || {
+            let answer = self.connection.call(request(&subject.replace('.', ":"))).await.unwrap();
+            let found = summary(&answer);
+            let is_early = ["502 unknown", "503", "504", "504 unknown"].contains(&found.as_str());
+            assert!(found == expected || is_early, "{subject}: {answer:?}");
+            found == expected
+        });
+        tokio::select! {
+            () = calls => {}
+            () = serve => unreachable!(),
+        }
+    }
+
     /// Opens a stream, sends its first chunk `a`, and waits until that is sealed.
     async fn open(&self, subject: &str, request: Request) -> (Streaming, Message) {
         let opening = async {
@@ -237,6 +267,9 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
     });
     let calls = cases.enumerate().map(async |(number, (api, steps, (kind, request), expected))| {
         let subject = format!("{api}.{kind}.n{number}");
+        if *api == "brief" {
+            return shop.assert_stalls(&subject, request, steps, expected).await;
+        }
         let answer = shop.scripted(&subject, request(&subject.replace('.', ":")), steps).await;
         assert_eq!(summary(&answer), *expected, "{subject}: {answer:?}");
         if expected.starts_with("409") {
@@ -493,7 +526,6 @@ async fn a_service_that_may_reply_only_once_is_cut_at_the_timeout() {
     let options = async_nats::ConnectOptions::with_user_and_password("once".into(), "pw".into());
     shop.client = options.custom_inbox_prefix("_INBOX.once").connect(&server.url).await.unwrap();
     let steps = [Data("a"), Data("b"), End];
-    let answer = shop.scripted("brief.read.a", read("brief:read:a"), &steps).await;
-    assert_eq!(summary(&answer), "504 cut a");
+    shop.assert_stalls("brief.read.a", read, &steps, "504 cut a").await;
     assert_has(&shop.public.log(), &["a stream on brief.read.a was cut", "allow_responses"]);
 }

@@ -14,7 +14,8 @@ const ROUTES: &str = "calls = ['stock', 'billing']\n\
 
 /// Serves all three APIs. `shop` calls each of the others.
 async fn serve(url: &str) {
-    let client = async_nats::connect(url).await.unwrap();
+    let options = async_nats::ConnectOptions::new().request_timeout(None);
+    let client = options.connect(url).await.unwrap();
     for api in ["shop", "stock", "billing"] {
         let mut requests = client.subscribe(format!("{api}.>")).await.unwrap();
         let client = client.clone();
