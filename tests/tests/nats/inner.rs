@@ -1,5 +1,7 @@
 //! The node's side of inner calls: each failure case, with the test in the place of the services.
 
+mod example;
+mod later;
 mod readers;
 
 use std::io::{BufRead, BufReader, Write};
