@@ -1,6 +1,6 @@
 //! The running calls whose services may make inner calls: `cmtp-spec/spec/43-inner-calls.md`.
 //!
-//! An exchange holds an [`OpenParent`] from its dispatch to its seal. An inner call holds a [`Child`] from
+//! An exchange holds an `OpenParent` from its dispatch to its seal. An inner call holds a [`Child`] from
 //! before its admission until it has ended, and its parent waits for that.
 
 use std::collections::HashMap;
