@@ -441,8 +441,7 @@ pub(super) fn after_key(after: &[u8]) -> Option<&[u8]> {
 
 /// Returns the place of the word `value`, if it is the next one in `after`.
 pub(super) fn paired_value(after: &[u8]) -> Option<Range<usize>> {
-    let is_gap = |it: &&u8| it.is_ascii_whitespace() || b"\"',+".contains(it);
-    let start = after.iter().take(yaml::GAP_MAX).take_while(is_gap).count();
+    let start = gap_length(&after[..after.len().min(yaml::GAP_MAX)], |it| b"\"',+".contains(&it));
     after[start..].starts_with(b"value").then_some(start..start + "value".len())
 }
 
@@ -551,10 +550,21 @@ fn quoted_end(bytes: &[u8]) -> Option<&[u8]> {
 
 fn skip_spaces(bytes: &[u8]) -> &[u8] {
     // A text that has a space has no `+` in place of one.
-    if bytes.starts_with(b" ") {
-        return bytes.trim_ascii_start();
+    let has_plus = !bytes.starts_with(b" ");
+    &bytes[gap_length(bytes, |it| has_plus && is_space(it))..]
+}
+
+/// Returns the length of the white space and of the bytes with `is_gap` at the start. The `data:` that begins
+/// each line of a server-sent event counts as white space.
+fn gap_length(bytes: &[u8], is_gap: impl Fn(u8) -> bool) -> usize {
+    let mut length = 0;
+    loop {
+        length += match &bytes[length..] {
+            rest if rest.starts_with(EVENT_LINE) => EVENT_LINE.len(),
+            [first, ..] if first.is_ascii_whitespace() || is_gap(*first) => 1,
+            _ => return length,
+        };
     }
-    &bytes[bytes.iter().take_while(|it| it.is_ascii_whitespace() || is_space(**it)).count()..]
 }
 
 /// Returns the bytes after `byte`, which may be percent-encoded.
@@ -571,3 +581,4 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const PREFIX_MAX: usize = 64;
 /// Bytes of attributes or headers. WS-Security's `Password` may have a type and a namespace of about 115 each.
 const ATTRIBUTES_MAX: usize = 384;
+const EVENT_LINE: &[u8] = b"\ndata:";

@@ -283,6 +283,19 @@ fn assert_hidden_at_every_cut(marked: &str) {
 }
 
 #[test]
+fn a_value_is_masked_on_any_line_of_a_server_sent_event() {
+    // [WHD-6]
+    for message in [
+        "{\n\"password\":\n\"«a»\"\n}",
+        "{\n  \"password\"\n  : \n\n  \"«a»\",\n  \"user\": \"b\"\n}",
+        "{\n  \"api_key\": [\n    \"«a»\",\n    \"«b»\"\n  ]\n}",
+        "{\n  \"name\": \"DB_PASSWORD\",\n  \"value\": \"«a»\"\n}",
+    ] {
+        assert_hidden_at_every_cut(&format!("data: {}\n\n", message.replace('\n', "\ndata: ")));
+    }
+}
+
+#[test]
 fn a_long_yaml_block_is_masked_across_pieces() {
     // [WHD-6]
     let marked = format!("a:\n  pwd: |\n    «{}c»", "b\"b\n\n    ".repeat(100));
