@@ -113,7 +113,8 @@ impl CallTree {
             let entry = row.index.unwrap_or_default();
             match row.state {
                 State::Missing => Some(format!(
-                    "the inner call at entry {entry} is missing, or that entry is another message"
+                    "the inner call at entry {entry} is missing, or that entry is another message; \
+                     `cmtp audit verify` shows whether a restore has lost it"
                 )),
                 State::Swapped => Some(format!("entry {entry} is not the listed inner call")),
                 State::Unlisted => Some(format!("entry {entry} is not in its parent's list")),
