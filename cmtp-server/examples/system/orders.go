@@ -32,10 +32,6 @@ type order struct {
 
 func (s *shop) create(request micro.Request, call cmtp.Caller) {
 	key := request.Headers().Get("idempotency-key")
-	if call.User == "" {
-		// Over QUIC, a retry has the same ID.
-		key = call.Caller + "/" + call.MessageID
-	}
 	if key == "" {
 		request.Error("400", "send the header Idempotency-Key", nil)
 		return
