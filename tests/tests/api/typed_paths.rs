@@ -37,6 +37,8 @@ fn call_takes_a_path_and_its_proof_has_the_request() {
         scene.upstream.take_one().header("idempotency-key").to_owned()
     });
     assert_eq!(keys[0], keys[1]);
+    let dropped = call(&["0xSW:shop:v1:orders", "--data", "tea", "-H", "Idempotency-Key: one"]);
+    assert!(!dropped.status.success() && dropped.err().contains("API/PATH"), "{}", dropped.err());
     assert!(call(&["shop/v2/orders"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/users", "--data", "x"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/../admin"]).exited(2).err().contains(".. segment"));
