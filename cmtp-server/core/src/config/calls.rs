@@ -167,7 +167,8 @@ mod tests {
             items.map(|it| (SHOP.replace("stock/a/b", it), STOCK.to_owned(), "expected an API"));
         let shop = |from, to, expected| (SHOP.replace(from, to), STOCK.to_owned(), expected);
         let stock = |from, to, expected| (SHOP.to_owned(), STOCK.replace(from, to), expected);
-        let issuer = "'\n[[issuer]]\nname = 'service'\niss = 'https://a.example'\naudience = 'a'";
+        let issuer = "'\n[[issuer]]\nname = 'service'\niss = 'https://a.example'\naudience = 'a'\n\
+                      algorithms = ['RS256']\njwks = 'https://a.example/keys'";
         let with_issuer = STOCK.trim_end_matches('\'').to_owned() + issuer;
         for (shop, stock, expected) in items.into_iter().chain([
             shop("stock/a/b", "other", "has no route"),

@@ -325,7 +325,8 @@ mod tests {
             ("to = 'nats:a'\nheaders = ['cmtp_groups']", "never forwarded"),
         ] {
             let text = format!("[[route]]\napi = 'shop'\n{keys}");
-            let message = Config::from_toml(&text).map(drop).unwrap_err().to_string();
+            let message =
+                Config::from_toml(&text).and_then(|it| it.check()).unwrap_err().to_string();
             assert!(message.contains(expected), "{keys}: {message}");
         }
     }
