@@ -55,7 +55,7 @@ async fn special_characters_need_no_encoding() {
         assert!(output.status.success(), "{}", said(&output));
     }
     for mut node in nodes(&home, &url) {
-        let node = Bridge::start(node.env("RUST_LOG", "debug"));
+        let node = Bridge::start(node.env("RUST_LOG", "debug,async_nats=debug"));
         node.says("connected successfully").await;
         node.assert_log_lacks("hushhush");
     }
