@@ -11,11 +11,12 @@ use cmtp_tests::{Home, OutputExt, binary, files, root};
 use super::scene::{Shop, change, newer_key_list, wait_for_file};
 
 /// The rows whose remedy is no verdict on a file, and the test of each.
-const ELSEWHERE: [(&str, &str); 4] = [
+const ELSEWHERE: [(&str, &str); 5] = [
     ("Hides or shortens the log", "test_a_missing_or_shortened_log_names_its_node"),
     ("Passes off their own document", "a_caller_gets_no_signature_on_a_document_of_their_own"),
     ("Alters or reuses", "only_the_true_claim_of_its_caller_passes"),
     ("Proxy or CDN", "no_changed_or_missing_byte_of_a_response_goes_unnoticed"),
+    ("NATS service | Denies", "no_child_outlives_its_parent"),
 ];
 
 /// A threat, the file, the options of `cmtp verify`, the verdict and the exit code.
