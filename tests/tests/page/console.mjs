@@ -380,7 +380,11 @@ const scenarios = {
     erase("other");
     await user.shows("1 call.", "#end");
     await user.click("#calls li a");
+    // Late news of that erasure closes the call, until the user loads it again.
+    const reloading = await user.run(`setInterval(() => document.querySelector("#call")?.textContent.includes("may have been erased")
+      && document.querySelector("#end button")?.click(), 200)`);
     await user.shows("shipped", "#call");
+    await user.run(`clearInterval(${reloading})`);
     permit("--remove");
     await user.shows("No policy lets", "#notice");
     for (const text of ["shipped", "third", "/v1/orders/9"]) await assertGone(text);
