@@ -15,6 +15,7 @@ use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 use cmtp_codec::{PublicKey, Verified};
 
 use crate::error::AuditError;
+use crate::{AuditReport, retention};
 
 /// A checkpoint that the user has seen.
 #[derive(Clone, Copy, Debug)]
@@ -41,17 +42,17 @@ pub(super) fn load(home: &Home, node: &PublicKey) -> Result<Vec<Seen>, AuditErro
     Ok(stored.iter().map(seen).collect())
 }
 
-/// [AUD-9] Stores the `time` of an audit's last entry, if its checkpoint is the newest that [`keep`] has stored.
+/// Stores what the next audit needs beside the checkpoint of `report`: its longest retention, and the time of its last
+/// entry, if that checkpoint is the newest that [`keep`] has stored (AUD-9).
 ///
 /// # Errors
 /// [`AuditError`] names the file.
-pub fn keep_end(
-    home: &Home,
-    node: &PublicKey,
-    checkpoint: &SignedCheckpoint,
-    time: u64,
-) -> Result<(), AuditError> {
+pub fn keep_period(home: &Home, report: &AuditReport) -> Result<(), AuditError> {
+    retention::keep(home, report)?;
+    let Some(checkpoint) = &report.checkpoint else { return Ok(()) };
     let checkpoint = checkpoint.untrusted();
+    let node = &report.node;
+    let time = report.summary.period.end;
     let newest = read(&path(home, node))?.map(|it| sort_key(it.untrusted()));
     if newest != Some(sort_key(checkpoint)) || end(home, node, checkpoint).is_some() {
         return Ok(());
@@ -63,7 +64,7 @@ pub fn keep_end(
         .map_err(|source| AuditError::Io { path, source })
 }
 
-/// Returns the time that [`keep_end`] has stored for this checkpoint.
+/// Returns the time that [`keep_period`] has stored for this checkpoint.
 fn end(home: &Home, node: &PublicKey, checkpoint: &Checkpoint) -> Option<u64> {
     let text = fs::read_to_string(home.file(ENDS).join(node.multibase())).ok()?;
     text.strip_prefix(&checkpoint.root.to_string())?.trim().parse().ok()

@@ -29,6 +29,7 @@ impl Audit {
             Some(key) => lists.any(|it| it.is_marked(&key)),
             None => !is_witnessed && !self.is_log_trusted && lists.any(declares_theft),
         };
+        self.context.retention = self.history.longest_retention;
         let (summary, findings) = self.auditor.finish(now);
         self.listed.add_findings(&findings);
         let may_be_forged = self.context.is_end_stolen

@@ -1,6 +1,7 @@
 //! The changes of a node's settings and policies, and their comparison with the agreed policies.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::Commit;
@@ -29,6 +30,8 @@ pub struct SettingChange {
 pub(super) struct History {
     settings: Settings,
     changes: Vec<SettingChange>,
+    /// The longest recorded retention, with `Duration::MAX` for none.
+    pub(super) longest_retention: Option<Duration>,
     /// The sets that the auditor has agreed to. Without any, nothing is compared.
     agreed: Vec<PolicyFiles>,
     /// The differences between each recorded set and the closest agreed one.
@@ -77,7 +80,11 @@ impl History {
                 continue;
             };
             match entry_type {
-                EntryType::CONFIG => auditor.configure(time, &self.settings.recorded),
+                EntryType::CONFIG => {
+                    let age = self.settings.recorded.age.unwrap_or(Duration::MAX);
+                    self.longest_retention = self.longest_retention.max(Some(age));
+                    auditor.configure(time, &self.settings.recorded);
+                }
                 _ => self.compare(index, time),
             }
             if !changes.is_empty() {

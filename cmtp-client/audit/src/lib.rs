@@ -24,6 +24,7 @@ mod peer_rights;
 mod policy_sets;
 mod pruned;
 mod report;
+mod retention;
 pub mod rows;
 pub mod search;
 mod settings;
@@ -49,7 +50,7 @@ use cmtp_view::Expectations;
 
 use crate::checkpoints::Seen;
 pub use crate::checkpoints::{accept, keep, keep_loss};
-pub use crate::checkpoints::{keep_archived, keep_end, keep_roster, kept_roster};
+pub use crate::checkpoints::{keep_archived, keep_period, keep_roster, kept_roster};
 pub use crate::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
@@ -302,6 +303,7 @@ impl Audit {
         if checkpoint.is_some() || log.is_some() {
             start_log(&mut auditor, checkpoint.as_ref(), &stored);
         }
+        context.known_retention = home.map(|it| retention::load(it, &node)).transpose()?.flatten();
         if let Some(time) = options.retained_since {
             auditor.expect_retained_since(time);
         }

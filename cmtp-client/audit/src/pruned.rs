@@ -26,6 +26,9 @@ impl Audit {
         }
         let tree = tree.flatten().unwrap_or_else(|| base.edge.clone());
         self.auditor.begin_with_base(base, tree);
+        if let Some(age) = self.context.known_retention {
+            self.auditor.expect_retention(age);
+        }
         self.pass_pruned()
     }
 

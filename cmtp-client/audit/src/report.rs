@@ -4,6 +4,8 @@ mod caveats;
 mod forms;
 mod skipped;
 
+use std::time::Duration;
+
 use cmtp_codec::audit::{Finding, GapKind, Restore, Summary, Unattested, Unchecked};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
@@ -67,6 +69,10 @@ pub(super) struct Context {
     pub(super) seen: Vec<Seen>,
     /// The size of the audited log when the user last accepted an audit of it, or 0.
     pub(super) accepted: u64,
+    /// The longest retention that this audit has read, with `Duration::MAX` for none.
+    pub(super) retention: Option<Duration>,
+    /// The same for the earlier audits.
+    pub(super) known_retention: Option<Duration>,
     /// Whether stolen keys could have signed all of it.
     pub(super) is_end_stolen: bool,
 }

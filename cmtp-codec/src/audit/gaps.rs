@@ -222,6 +222,11 @@ impl Auditor {
         self.gaps.timeline.since = Some(time);
     }
 
+    /// [AUD-39] Takes the longest retention that earlier audits have seen, with `Duration::MAX` for none.
+    pub const fn expect_retention(&mut self, age: Duration) {
+        self.gaps.timeline.known = age;
+    }
+
     /// Takes the settings of a `config` entry with this `time`, before its commit.
     ///
     /// The caller parses the entry, because this crate does not know the node's configuration.

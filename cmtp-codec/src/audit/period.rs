@@ -28,6 +28,8 @@ pub(crate) struct Timeline {
     pub(crate) since: Option<u64>,
     /// The longest recorded retention, with `Duration::MAX` for none.
     longest: Option<Duration>,
+    /// The longest retention that earlier audits have seen.
+    pub(crate) known: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +65,8 @@ impl Timeline {
     /// `removed` is the time of the newest call that pruning or a fleet has removed. Both leave no entry, and so
     /// may have acted at any time up to `now`.
     pub(crate) fn period(&self, end: u64, removed: u64, now: u64) -> Period {
-        let retention = self.longest.filter(|it| self.since.is_none() && *it < Duration::MAX);
+        let longest = self.longest.map(|it| it.max(self.known));
+        let retention = longest.filter(|it| self.since.is_none() && *it < Duration::MAX);
         let start = match retention {
             Some(age) => {
                 let age = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);

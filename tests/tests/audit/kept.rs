@@ -1,4 +1,4 @@
-//! Copies of a pruned journal in which the thief of a replaced key has shortened the recorded retention.
+//! Copies of a pruned journal in which the operator, or the thief of a replaced key, has shortened the recorded retention.
 
 use std::fs;
 use std::path::Path;
@@ -9,8 +9,8 @@ use cmtp_codec::log::Levels;
 use cmtp_codec::{KeyList, ListedKey, Mark, SigningKey};
 use cmtp_journal::files::{self, ENTRIES, KEYS, RECORDS};
 use cmtp_spec::{EntryType, KeyUse, SECOND, Status};
-use cmtp_tests::Home;
 use cmtp_tests::archive::{Archive, Maker, Plan};
+use cmtp_tests::{Home, copy};
 use serde_json::json;
 
 use super::{DATA, arg, verify};
@@ -180,4 +180,37 @@ fn a_thief_cannot_shorten_the_period() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn the_operator_cannot_prune_a_retention_that_an_audit_has_seen() {
+    // [AUD-39]
+    for (long, code) in [(None, 0), (Some(BEFORE_EDGE), 5)] {
+        let folder = tempfile::tempdir().unwrap();
+        let (own, _) = journal(folder.path(), Author::Node { long });
+        let did = own.node.to_string();
+        let audit = |home: &Home, more: &[&str]| {
+            verify(home, &[&[arg(&own.folder), "--pin", &did], more].concat())
+        };
+        // The generator's own configuration has no retention, so the first audit gets a pruned journal too.
+        let mut base = base_of(&own, 0);
+        let whole = tempfile::tempdir().unwrap();
+        copy(&own.folder.join("journal"), &whole.path().join("journal"));
+        prune(&own, &base);
+        let auditor = Home::empty();
+        assert_eq!(audit(&auditor, &[]).0, Some(code));
+
+        fs::remove_dir_all(own.folder.join("journal")).unwrap();
+        fs::rename(whole.path().join("journal"), own.folder.join("journal")).unwrap();
+        let kept = [0..2, 3..BEFORE_EDGE, Base::edge_size(BASE)..BASE];
+        base.segments = vec![KeptSegment::new(0, kept).unwrap()];
+        prune(&own, &base);
+        let (exit, view) = audit(&auditor, &[]);
+        assert_eq!(exit, Some(code), "{view}");
+        assert!(!view["caveats"].to_string().contains("first audit"), "{view}");
+        assert_eq!(audit(&auditor, &["--since", SINCE]).0, Some(0));
+        let (exit, view) = audit(&Home::empty(), &[]);
+        assert_eq!(exit, Some(0), "{view}");
+        assert!(view["caveats"].to_string().contains("pruned a longer retention"), "{view}");
+    }
 }

@@ -193,6 +193,13 @@ impl AuditReport {
             index - kept
         );
         let mut all = Vec::from_iter((kept < index).then(|| Caveat::new(&text)));
+        // [AUD-39]
+        if self.summary.period.retention.is_some() && self.context.known_retention.is_none() {
+            all.push(Caveat::new(
+                "not checked: whether the node has pruned a longer retention, because this is your first \
+                 audit of it; pass the agreed period with --since",
+            ));
+        }
         if has_lost_checkpoints {
             let text = "not checked: that the log continues your earlier checkpoints, because the \
                         node has pruned their hashes";

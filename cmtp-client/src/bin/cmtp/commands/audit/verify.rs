@@ -23,7 +23,7 @@ use cmtp_client::{Existing, Home, Identity, KnownKeys, without_password, write_w
 use cmtp_client_audit::archive::{HeadCheck, NodeArchive, STATE_DIRECTORY, TEST_MARK};
 use cmtp_client_audit::summary::SummaryCheck;
 use cmtp_client_audit::summary::bloom::wrong_filters;
-use cmtp_client_audit::{keep_archived, keep_end};
+use cmtp_client_audit::{keep_archived, keep_period};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::VerifierKey;
@@ -331,9 +331,7 @@ impl Verify {
         // [AUD-36] A thief's would put the node in the wrong.
         let baseline = result.checkpoint.as_ref().filter(|_| !result.may_be_forged);
         if let Some((home, checkpoint)) = home.zip(baseline) {
-            let end = result.summary.period.end;
-            let mut stored =
-                keep(home, &node, checkpoint).and_then(|()| keep_end(home, &node, checkpoint, end));
+            let mut stored = keep(home, &node, checkpoint).and_then(|()| keep_period(home, result));
             if bucket::is_url(Path::new(&self.source)) {
                 stored = stored.and_then(|()| keep_archived(home, &node, checkpoint));
             }
