@@ -35,8 +35,8 @@ pub use cmtp_server_core::config::{
     ArchiveSettings, AuditSettings, Binding, Bus, Config, ConfigError, ConsoleSettings,
     Destination, ExportSettings, FleetSettings, HttpRoute, HttpRouteError, HttpsSettings, IrmaId,
     IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError, KeySource,
-    LogSettings, NatsRoute, PeersError, ProxyNetwork, RetentionSettings, RouteConfig,
-    SessionSettings, StateSettings, TimestampSettings, WebOrigin, WebOriginError, WitnessSettings,
+    LogSettings, NatsRoute, ProxyNetwork, RetentionSettings, RouteConfig, SessionSettings,
+    StateSettings, TimestampSettings, WebOrigin, WebOriginError, WitnessSettings,
 };
 pub use cmtp_server_core::limits::{LimitError, Limits};
 pub use cmtp_server_core::pipeline::unauthenticated::refusals::{Reason, Refusals};
@@ -45,6 +45,7 @@ pub use cmtp_server_node::keys::rotate;
 pub use cmtp_server_node::lag::LagError;
 pub use cmtp_server_node::listeners::monitoring::Http;
 pub use cmtp_server_node::listeners::quic::{Bound, ListenError, Listener};
+pub use cmtp_server_node::peer_files::PeersError;
 pub use cmtp_server_node::upload::UploadError;
 pub use cmtp_server_node::{Node, NodeError};
 pub use cmtp_server_store::journal::{JournalOpenError, JournalReport};

@@ -24,7 +24,7 @@ use cmtp_base::platform;
 use cmtp_codec::{Mark, PublicKey};
 use cmtp_server_builtin::evidence::erase::EraseError;
 use cmtp_server_core::config::{
-    CLUSTER, ConsoleSettings, DOORS, INDEX, JOURNAL, LOG, MINED, PEERS, SUMMARIES,
+    CLUSTER, ConsoleSettings, DOORS, INDEX, JOURNAL, LOG, MINED, SUMMARIES,
 };
 use cmtp_server_store::clock::now;
 use cmtp_server_store::journal::{
@@ -40,6 +40,7 @@ use crate::backup::journal::JournalCopy;
 use crate::backup::tree::LogCopy;
 use crate::erase_closed::finish_in_copy;
 use crate::lag::LagError;
+use crate::peer_files::PEERS;
 use crate::replica::is_importing;
 
 /// The summary of a finished backup.

@@ -14,9 +14,7 @@ use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::peers;
 use cmtp_server_core::access::policies::ActivePolicies;
-use cmtp_server_core::config::{
-    ApiKeyFile, Config, LOG, PeersError, api_keys_of, read_peers, with_api_keys, with_shared,
-};
+use cmtp_server_core::config::{ApiKeyFile, Config, LOG, api_keys_of, with_api_keys, with_shared};
 use cmtp_server_core::service::Services;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::clock::now;
@@ -31,6 +29,7 @@ use crate::Node;
 use crate::error::{NodeError, unless_full};
 use crate::monitor::Counters;
 use crate::open::Foundation;
+use crate::peer_files::{PeersError, read_peers};
 use crate::postponed::Postponed;
 use crate::recovery::{NodeNotes, RecoveredState};
 use crate::reload::live;

@@ -4,13 +4,14 @@ use async_nats::{ConnectError, SubscribeError};
 use cmtp_base::entropy::NoEntropy;
 use cmtp_policy::PolicyError;
 use cmtp_server_core::access::issuers::IssuerOpenError;
-use cmtp_server_core::config::{ConfigError, PeersError};
+use cmtp_server_core::config::ConfigError;
 use cmtp_server_core::service::Services;
 use cmtp_server_store::journal::{JournalError, JournalOpenError};
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_server_store::log::LogError;
 use cmtp_server_store::node_keys::NodeKeysError;
 
+use crate::peer_files::PeersError;
 use crate::routes::RouteError;
 
 /// An error in opening a node, or in applying a new configuration or new keys.

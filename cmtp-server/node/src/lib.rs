@@ -26,6 +26,7 @@ pub(crate) mod lost_entries;
 pub(crate) mod monitor;
 mod open;
 pub mod own_thread;
+pub mod peer_files;
 mod peers;
 mod postponed;
 pub mod recovery;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use cmtp_codec::Digest;
 use cmtp_codec::mesh::PeerList;
 use cmtp_server_core::access::peers;
-use cmtp_server_core::config::{PeersError, read_peers};
 use cmtp_server_core::pipeline::Pipeline;
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_spec::{EntryType, limits};
 use tokio::time::MissedTickBehavior;
 
+use crate::peer_files::{PeersError, read_peers};
 use crate::recovery::NodeNotes;
 use crate::warnings::WarningSubject;
 use crate::{Node, NodeError};

@@ -110,8 +110,8 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
     denial(target.target(), decision)
 }
 
-/// Like [`denied`], for an HTTP user, who knows paths and not targets.
-pub(crate) fn denied_to_user(target: &Fqmn, decision: &Decision) -> Refusal {
+/// Returns the rejection for an HTTP user, who knows paths and not targets.
+pub fn denied_to_user(target: &Fqmn, decision: &Decision) -> Refusal {
     let Some(path) = ApiUrl::text_of(target) else { return denied(target, decision) };
     let action = if target.is_write() { "writing to" } else { "reading" };
     denial(&format!("{action} {path}"), decision)

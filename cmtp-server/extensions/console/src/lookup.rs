@@ -12,7 +12,7 @@ use cmtp_client_door::{CredentialWatch, Invalidation, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
 use cmtp_policy::User;
-use cmtp_server_core::access::looks::LookRule;
+use cmtp_server_builtin::look_rule::LookRule;
 use cmtp_server_core::access::rule::check_not_removed;
 use cmtp_server_core::config::ConsoleSettings;
 use cmtp_server_gateway::in_process::{Current, InProcess, problem};

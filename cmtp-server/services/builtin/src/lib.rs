@@ -16,6 +16,7 @@ pub mod contracts;
 pub mod events;
 pub mod evidence;
 pub mod floors;
+pub mod look_rule;
 pub mod looks;
 pub mod names;
 pub mod operator;

@@ -1,7 +1,6 @@
 //! The API `console`, whose only effect is the journal entry of a look. `gateway/console` serves the results.
 
 use cmtp_codec::http::{ApiDescription, ApiName, ConsoleRequest, RouteDescription};
-use cmtp_server_core::access::looks::LookRule;
 use cmtp_server_core::config::Config;
 use cmtp_server_core::service::Reply;
 use cmtp_server_core::service::plan::{
@@ -9,6 +8,8 @@ use cmtp_server_core::service::plan::{
 };
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{BusAuth, Status, binding};
+
+use crate::look_rule::LookRule;
 
 /// Responds with 204 to a look that the policies permit.
 pub struct Looks(LookRule);

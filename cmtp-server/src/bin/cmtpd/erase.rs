@@ -12,7 +12,7 @@ use cmtp_codec::http::ApiName;
 use cmtp_codec::journal::Degree;
 use cmtp_codec::mesh::PeerList;
 use cmtp_server_builtin::evidence::erase::Erased;
-use cmtp_server_core::config::read_peers;
+use cmtp_server_node::peer_files::read_peers;
 use cmtp_server_ops::erasure::{
     CheckedSelection, ConnectionError, Erasure, NodeConnection, Notice, Options, Preview, Program,
     Subject,

@@ -11,9 +11,9 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use cmtp_client::text;
 use cmtp_codec::mesh::{PeerError, PeerList, PeerSettings};
-use cmtp_server_core::config::{PEERS, read_peers, remove_peer};
 use cmtp_server_core::upstream::peer::LinkStatus;
 use cmtp_server_core::upstream::peer::logs::accept_peer_log;
+use cmtp_server_node::peer_files::{PEERS, read_peers, remove_peer};
 use serde_json::json;
 
 use crate::data::Data;

@@ -9,11 +9,10 @@ use cmtp_base::files::{Existing, directory_of, sync_directory, write_whole};
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{PolicyFiles, PublicKey};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{
-    ApiKeyFile, CLUSTER, Config, PEERS, api_keys_of, shared_part, write_peer,
-};
+use cmtp_server_core::config::{ApiKeyFile, CLUSTER, Config, api_keys_of, shared_part};
 use cmtp_server_node::backup::{is_copy, mark_as_copy};
 use cmtp_server_node::keys::EMPTY_MARK;
+use cmtp_server_node::peer_files::{PEERS, write_peer};
 use cmtp_server_node::replica::{Replica, is_importing};
 use cmtp_server_store::clock::{self, Micros};
 use cmtp_server_store::cluster::{Directory, Salvage};

@@ -14,7 +14,7 @@ use cmtp_client::{
 use cmtp_codec::mesh::{ForwardedTarget, PeerSettings};
 use cmtp_codec::{Fqmn, Pattern, PublicKey, Scope, Unverified, Verdict};
 use cmtp_server::{Config, Grant, NodeKeys};
-use cmtp_server_core::config::write_peer;
+use cmtp_server_node::peer_files::write_peer;
 use cmtp_spec::{Status, binding};
 use tokio::task::JoinHandle;
 

@@ -6,7 +6,7 @@ use cmtp_client::{NodeUrl, text};
 use cmtp_codec::mesh::{PeerList, PeerSettings};
 use cmtp_codec::team::check_group;
 use cmtp_codec::{Pattern, PublicKey};
-use cmtp_server_core::config::{read_peers, remove_peer, write_peer};
+use cmtp_server_node::peer_files::{read_peers, remove_peer, write_peer};
 use cmtp_spec::limits;
 use serde_json::json;
 

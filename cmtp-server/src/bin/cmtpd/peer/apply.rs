@@ -12,7 +12,8 @@ use cmtp_codec::Digest;
 use cmtp_codec::http::Attribution;
 use cmtp_server::{Config, cluster};
 use cmtp_server_builtin::operator::NodeStatus;
-use cmtp_server_core::config::{JOURNAL, read_peers};
+use cmtp_server_core::config::JOURNAL;
+use cmtp_server_node::peer_files::read_peers;
 use cmtp_server_store::journal::is_in_use;
 
 use crate::data::Data;

@@ -5,8 +5,8 @@ use cmtp_client::program::table;
 use cmtp_client::{PrintableJson, printable};
 use cmtp_codec::Digest;
 use cmtp_codec::mesh::PeerSettings;
-use cmtp_server_core::config::read_peers;
 use cmtp_server_core::upstream::peer::{LinkStatus, PeerStatus};
+use cmtp_server_node::peer_files::read_peers;
 use serde_json::{Value, json};
 
 use crate::data::Data;

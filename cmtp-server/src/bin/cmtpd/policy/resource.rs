@@ -6,7 +6,7 @@ use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::{Element, Fqmn};
 use cmtp_server::Config;
 use cmtp_server_builtin::names::registered_form;
-use cmtp_server_core::config::read_peers;
+use cmtp_server_node::peer_files::read_peers;
 use cmtp_spec::{Opcode, binding, limits};
 
 use crate::peer::apply::LocalNode;

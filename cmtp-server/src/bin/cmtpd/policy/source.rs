@@ -7,7 +7,7 @@ use clap::Args;
 use cmtp_client::policy::{IS_BUILT_IN, Policies, passed_over};
 use cmtp_codec::mesh::PeerList;
 use cmtp_server::cluster::AccessSettings;
-use cmtp_server_core::config::{PEERS, read_peers};
+use cmtp_server_node::peer_files::{PEERS, read_peers};
 
 use crate::data::Data;
 use crate::owner;

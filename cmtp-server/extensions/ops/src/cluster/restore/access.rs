@@ -10,8 +10,9 @@ use cmtp_codec::journal::Record;
 use cmtp_codec::mesh::PeerList;
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::local_apis::LOCAL_POLICY_FILE;
-use cmtp_server_core::config::{Config, PEERS, write_peer};
+use cmtp_server_core::config::Config;
 use cmtp_server_node::backup::files::copy_dir;
+use cmtp_server_node::peer_files::{PEERS, write_peer};
 use cmtp_spec::EntryType;
 
 use crate::cluster::restore::{RestoreError, at};

@@ -2,10 +2,9 @@
 
 use cmtp_codec::Fqmn;
 use cmtp_policy::{Decision, Policies};
+use cmtp_server_core::access::policies::denied_to_user;
+use cmtp_server_core::config::{Config, ConsoleSettings};
 use cmtp_server_store::refusal::Refusal;
-
-use crate::access::policies::denied_to_user;
-use crate::config::{Config, ConsoleSettings};
 
 /// The rule for one configuration.
 pub struct LookRule {

@@ -12,7 +12,7 @@ use cmtp_base::text::{self, TextError};
 use cmtp_codec::mesh::{PeerError, PeerList, PeerSettings};
 use cmtp_policy::{PolicyError, is_policy_file, read_policy_folder};
 
-use crate::config::peers::directory::Directory;
+use crate::peer_files::directory::Directory;
 
 /// The directory of peers, in the data directory.
 pub const PEERS: &str = "peers";

@@ -19,7 +19,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use crate::config::peers::{PeersError, at};
+use crate::peer_files::{PeersError, at};
 
 /// An open data directory, or a directory below it.
 pub(super) struct Directory {
