@@ -1308,6 +1308,8 @@ pub mod binding {
     pub const SERVICE_ERROR_TEXT: &str = "service-error";
     /// Literal public field of a dispatch layer: the subject of a call to an API on NATS.
     pub const NATS_SUBJECT: &str = "nats-subject";
+    /// Header of the end of a stream: the number of chunks that its sender has sent.
+    pub const CHUNKS_HEADER: &str = "cmtp-chunks";
     /// Part of `detail` if the node suggests another target.
     pub const DETAIL_SUGGESTION: &str = "did you mean";
     /// End of `detail` if a session does not cover a forwarded target.
