@@ -1112,6 +1112,26 @@ pub mod limits {
     ///
     /// Unit: calls.
     pub const INNER_CALLS_MAX: u64 = 128;
+    /// Maximum binary message in a tunnel.
+    ///
+    /// Unit: bytes.
+    pub const TUNNEL_MESSAGE_MAX: u64 = 65_536;
+    /// Maximum datagram in a tunnel; 16 fit into a message.
+    ///
+    /// Unit: bytes.
+    pub const TUNNEL_DATAGRAM_MAX: u64 = 4_000;
+    /// Time for the QUIC handshake in a tunnel; a client's time also covers TCP, TLS and the upgrade.
+    ///
+    /// Unit: seconds.
+    pub const TUNNEL_HANDSHAKE_TIMEOUT: u64 = 10;
+    /// Maximum of unsent messages in a tunnel: one is being sent, and the next one fills.
+    ///
+    /// Unit: bytes.
+    pub const TUNNEL_QUEUE_MAX: u64 = 131_072;
+    /// Time that a client gives UDP before it tries a tunnel (RFC 8305 section 5).
+    ///
+    /// Unit: milliseconds.
+    pub const TUNNEL_HEAD_START: u64 = 250;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1386,6 +1406,12 @@ pub mod binding {
     pub const OUTCOME_HEADER: &str = "cmtp-outcome";
     /// Source of the user of an inner call, whose name is that of the parent's API.
     pub const SERVICE_SOURCE: &str = "service";
+    /// Path at which an HTTPS listener accepts tunnels.
+    pub const TUNNEL_PATH: &str = "/.cmtp/quic";
+    /// Subprotocol of a tunnel's WebSocket (RFC 6455 section 1.9).
+    pub const TUNNEL_SUBPROTOCOL: &str = "cmtp-quic.0";
+    /// TCP port of a tunnel if a URL's port is `default-port`.
+    pub const TUNNEL_DEFAULT_PORT: u16 = 443;
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.

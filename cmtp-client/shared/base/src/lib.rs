@@ -25,7 +25,7 @@ pub mod pem;
 pub mod platform;
 #[cfg(feature = "program")]
 pub mod program;
-#[cfg(feature = "http")]
+#[cfg(feature = "proxy")]
 mod proxy;
 #[cfg(feature = "quic")]
 mod stream_type;
@@ -36,6 +36,8 @@ pub mod tls;
 mod transport;
 #[cfg(feature = "http")]
 mod tsa_url;
+#[cfg(feature = "quic")]
+pub mod tunnel;
 mod urls;
 
 pub use crate::bucket_url::{BucketUrl, BucketUrlError};
@@ -47,7 +49,7 @@ pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[cfg(unix)]
 pub use crate::local_mark::LocalMark;
-#[cfg(feature = "http")]
+#[cfg(feature = "proxy")]
 pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};

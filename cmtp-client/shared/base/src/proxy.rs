@@ -1,11 +1,13 @@
 //! The choice of the HTTP proxy for a URL. Every outgoing HTTP request follows it.
 
+mod connect;
+
 use std::{env, fmt};
 
 use cmtp_codec::http::is_loopback_host;
 use http::{HeaderValue, Uri};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use reqwest::Url;
+use url::Url;
 
 use crate::without_password;
 

@@ -37,7 +37,6 @@ mod signature;
 mod socket;
 mod tickets;
 mod tls;
-mod tunnel;
 mod upload;
 mod websocket;
 

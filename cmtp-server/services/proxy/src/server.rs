@@ -28,9 +28,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::duplex::RequestBody;
 use crate::socket::{self, Endpoint, ReadAfterReset};
-use crate::tls::ResumingConnector;
+use crate::tls::{self, ResumingConnector};
 use crate::upload::BodyEnd;
-use crate::{tls, tunnel};
 
 pub(super) type HttpRequest = Request<RequestBody>;
 
@@ -275,7 +274,9 @@ impl Server {
                     let stream = match &self.proxy {
                         Some(Err(error)) => return Err(io::Error::other(error.clone())),
                         Some(Ok(proxy)) => {
-                            Box::pin(tunnel::connect(proxy, host, *port, deadline)).await?
+                            let stream = Box::pin(proxy.connect(host, *port, limit)).await?;
+                            socket::configure(&stream)?;
+                            stream
                         }
                         None => {
                             socket::connect(host, *port, self.endpoint.as_ref(), deadline).await?
