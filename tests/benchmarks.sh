@@ -198,6 +198,15 @@ mesh_speed() {
     python3 -B tests/bench/mesh.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite tunnel-speed "a tunnel compared with UDP, on loopback and on a slow link that loses packets; as root"
+tunnel_speed() {
+    tests/install python system
+    cargo build --release --workspace --locked --bins
+    go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
+    python3 -B tests/bench/tunnel.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/callers" --nats "$CMTP_VENV/bin/nats-server" \
+        ${CMTP_BASELINE:+--baseline "$CMTP_BASELINE"} ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"} 9>&-
+}
+
 named_suite sdk-speed "the Python and Node.js packages compared with grpcio and grpc-js"
 sdk_speed() {
     tests/install parity javascript
