@@ -58,6 +58,7 @@ pages! {
     guides_shared_door: "docs/guides/shared-door.md",
     guides_team: "docs/guides/team.md",
     guides_timestamps: "docs/guides/timestamps.md",
+    guides_tunnel: "docs/guides/tunnel.md",
     guides_upstreams: "docs/guides/upstreams.md",
     guides_withholding: "docs/guides/withholding.md",
     guides_witnesses: "docs/guides/witnesses.md",
