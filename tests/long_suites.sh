@@ -34,7 +34,22 @@ long_suite https-proxies "clients and a node that reach the network only through
 https_proxies() {
     tests/install parity javascript https-proxies
     cargo build --profile test --workspace --locked --lib --bins --test all
-    tests/interop/proxies/run 9>&-
+    tests/interop/proxies/run --ignore test_tunnel.py 9>&-
+}
+
+long_suite tunnel-proxies "signed calls without UDP, through nginx, Squid and a TCP forward; as root"
+tunnel_proxies() {
+    tests/install python parity javascript https-proxies
+    cargo build --profile test --workspace --locked --lib --bins --test all
+    tests/interop/proxies/run test_tunnel.py 9>&-
+}
+
+long_suite web "the example page and the npm package in Chromium, under reloads, restarts and frozen tabs; as root"
+web() {
+    tests/install python javascript system browser web
+    cargo build --profile test --workspace --locked --bins --test all
+    cmtp-client/sdk/web/build "$CARGO_TARGET_DIR/web-package"
+    CMTP_WEB="$CARGO_TARGET_DIR/web-package" tests/interop/web/run 9>&-
 }
 
 long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the HTTPS listener and cmtp door"

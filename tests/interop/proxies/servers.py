@@ -10,6 +10,9 @@ from world import BIN, until
 
 TOOLS = Path(os.environ["CARGO_TARGET_DIR"])
 SQUID = "10.0.1.1", 3128
+# This port of Squid requires the user `ada` and her password.
+SQUID_WITH_LOGIN = "10.0.1.1", 3129
+SQUID_PASSWORD = "s3cret@home"
 DOMAIN = "shop.test"
 # Only Squid knows these names. Each also has the prefix `open-`, for an API that checks no credentials.
 ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "outside"], 10)}
@@ -60,8 +63,15 @@ class Servers:
         folder.mkdir()
         shutil.chown(folder, "proxy")
         (folder / "hosts").write_text("".join(f"{at} {name}.{DOMAIN} open-{name}.{DOMAIN}\n" for name, at in ADDRESSES.items()))
+        check = f'while read -r login; do [ "$login" = "ada {SQUID_PASSWORD}" ] && echo OK || echo ERR; done'
+        (folder / "check-login").write_text(check)
         (folder / "squid.conf").write_text(f"""
             http_port {SQUID[0]}:{SQUID[1]}
+            http_port {SQUID_WITH_LOGIN[0]}:{SQUID_WITH_LOGIN[1]} name=login
+            auth_param basic program /bin/sh {folder}/check-login
+            acl login_port myportname login
+            acl users proxy_auth REQUIRED
+            http_access deny login_port !users
             acl SSL_ports port 443 8443 9443
             http_access allow CONNECT SSL_ports
             acl Safe_ports port 80

@@ -1,15 +1,19 @@
 // Chromium without a window, by the DevTools protocol over a pipe.
 import { spawn } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-export async function open(url) {
+export async function open(url, { flags = [], preferences } = {}) {
   const profile = mkdtempSync(join(tmpdir(), "chromium-"));
+  if (preferences) {
+    mkdirSync(join(profile, "Default"));
+    writeFileSync(join(profile, "Default/Preferences"), JSON.stringify(preferences));
+  }
   // As root it has no sandbox; it shows nothing but the page that is tested.
   const options = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--remote-debugging-pipe", `--user-data-dir=${profile}`];
-  const browser = spawn("chromium", options, { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
+  const browser = spawn("chromium", [...options, ...flags], { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
   const [, , , toBrowser, fromBrowser] = browser.stdio;
   const waiting = new Map(), handlers = new Map();
   let session, number = 0, read = "";
@@ -40,6 +44,8 @@ export async function open(url) {
   const page = {
     send,
     openTab,
+    // Returns a function that sends the further commands to the current tab again.
+    rememberTab: (tab = session) => () => void (session = tab),
     on: (method, handler) => handlers.set(method, handler),
     async run(expression) {
       const { result, exceptionDetails } = await send("Runtime.evaluate", { expression, awaitPromise: true, returnByValue: true });

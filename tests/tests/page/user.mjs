@@ -8,8 +8,8 @@ import { open } from "./chromium.mjs";
 
 export const MARKUP = "</pre><img src=x onerror=alert(1)> &amp; <b>bold</b>";
 
-export async function visit(url) {
-  const page = await open("about:blank"), find = selector => `document.querySelector(${JSON.stringify(selector)})`;
+export async function visit(url, browser) {
+  const page = await open("about:blank", browser), find = selector => `document.querySelector(${JSON.stringify(selector)})`;
   // Violations of the policy, and exceptions.
   const incidents = [];
   page.on("Log.entryAdded", ({ entry }) => entry.source === "network" || incidents.push(entry.text));
