@@ -43,7 +43,6 @@ pub use self::proof_link::link_secrets;
 pub use self::route::{ApiDescription, RouteDescription};
 pub use self::secrets::Secrets;
 pub use self::url::ApiUrl;
-#[cfg(not(target_arch = "wasm32"))]
 pub(crate) use self::user::has_in_node_field;
 pub use self::user::{Door, DoorUser, DoorUserError, UserIdError};
 use crate::chain::Link;

@@ -263,7 +263,8 @@ static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| {
     })
 });
 
-fn signed_bytes(usage: &str, payload: &[u8]) -> Vec<u8> {
+/// Returns the bytes that Ed25519 signs for `usage`, for a key that is not a [`SigningKey`].
+pub fn signed_bytes(usage: &str, payload: &[u8]) -> Vec<u8> {
     let prefix = binding::SIGNATURE_PREFIX;
     let mut bytes = Vec::with_capacity(prefix.len() + usage.len() + 1 + payload.len());
     bytes.extend_from_slice(prefix.as_bytes());

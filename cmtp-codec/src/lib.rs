@@ -69,7 +69,6 @@ mod frame;
 mod framing;
 pub mod hash;
 pub mod http;
-#[cfg(not(target_arch = "wasm32"))]
 pub mod inline;
 pub mod inner_calls;
 pub mod input;
@@ -126,7 +125,7 @@ pub use crate::frame::{Auth, Frame, FrameReader};
 pub use crate::hash::{Digest, Salt};
 #[cfg(not(target_arch = "wasm32"))]
 pub use crate::key::PrecomputedKey;
-pub use crate::key::{DidError, PublicKey, Signature, SignatureError, SigningKey};
+pub use crate::key::{DidError, PublicKey, Signature, SignatureError, SigningKey, signed_bytes};
 pub use crate::keylist::{KeyList, KeyStatus, ListedKey, Mark};
 pub use crate::layer::Layer;
 pub use crate::message::{

@@ -8,13 +8,11 @@ use crate::key::PublicKey;
 
 mod evidence;
 mod peer_seal;
-#[cfg(not(target_arch = "wasm32"))]
 mod peers;
 mod target;
 
 pub use evidence::Forwarding;
 pub use peer_seal::{PeerSeal, PeerSealError};
-#[cfg(not(target_arch = "wasm32"))]
 pub use peers::{PeerError, PeerList, PeerSettings};
 pub use target::{ForwardedTarget, ForwardedTargetError, served_target};
 

@@ -66,7 +66,7 @@ impl Transcript {
     }
 
     /// Returns the signature use for this step. A hello is not signed.
-    const fn signature_use(&self) -> &'static str {
+    pub const fn signature_use(&self) -> &'static str {
         match self.step {
             2 => uses::SESSION_CALL,
             3 => uses::SESSION_ANSWER,
@@ -108,7 +108,8 @@ impl Parties {
         key.verify(transcript.signature_use(), &self.payload(transcript), signature)
     }
 
-    fn payload(&self, transcript: Transcript) -> Vec<u8> {
+    /// Returns what [`Parties::sign`] signs, for [`Transcript::signature_use`].
+    pub fn payload(&self, transcript: Transcript) -> Vec<u8> {
         [self.exporter, self.node.0, self.persona.0, transcript.hash.0].concat()
     }
 }

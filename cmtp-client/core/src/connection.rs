@@ -13,6 +13,7 @@ pub(crate) mod tls_sessions;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+#[cfg(not(target_arch = "wasm32"))]
 use cmtp_codec::team::Invitation;
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 
@@ -102,7 +103,7 @@ impl Connection {
     /// # Errors
     /// [`CallError`]. If [`CallError::is_outcome_unknown`], a write may have taken effect.
     pub async fn call(&self, request: Request) -> Result<Answer, CallError> {
-        self.send(&self.prepare(request)?).await
+        self.send(&self.authenticator.prepare(request).await?).await
     }
 
     /// Builds the origin layer of a request to this node, which fixes the request's bytes.
@@ -110,7 +111,7 @@ impl Connection {
     /// # Errors
     /// [`PrepareError`].
     pub fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
-        self.authenticator.prepare(request)
+        self.authenticator.handshake().draft(request)?.sign_now(self.identity())
     }
 
     /// Sends or resends a prepared request and waits for its verified response.
@@ -129,7 +130,7 @@ impl Connection {
     /// # Errors
     /// [`CallError`]. A response with an error status is not an error.
     pub async fn open(&self, request: Request) -> Result<Streaming, CallError> {
-        self.open_prepared(&self.prepare(request)?).await
+        self.open_prepared(&self.authenticator.prepare(request).await?).await
     }
 
     /// Like [`Connection::open`], for a prepared request.
@@ -156,6 +157,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`CallError`].
+    #[cfg(not(target_arch = "wasm32"))]
     pub async fn join(&self, invitation: &Invitation) -> Result<Answer, CallError> {
         let join = invitation.accept(&self.node(), &self.authenticator.identity().did());
         self.call(session::join_request(&join)?).await

@@ -1,19 +1,18 @@
 //! The user's configuration directory.
 
-use std::env;
-use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
+#[cfg_attr(target_arch = "wasm32", path = "home/storage_browser.rs")]
+pub(crate) mod storage;
+
+use std::io;
 use std::path::PathBuf;
 
-use cmtp_base::text::{self, BadPath};
+use cmtp_base::text::BadPath;
+
+pub(crate) use crate::home::storage::HomeLock;
 
 /// The directory that stores a user's identity, sessions and known nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home(PathBuf);
-
-/// The lock on a [`Home`], which is released when this is dropped.
-#[derive(Debug)]
-pub(crate) struct HomeLock(File);
 
 impl Home {
     /// Uses `path` as the home directory. It does not have to exist yet.
@@ -25,23 +24,13 @@ impl Home {
     ///
     /// This is `CMTP_HOME` if set. Otherwise it is the first of `$XDG_CONFIG_HOME/cmtp` and
     /// `~/.config/cmtp` that exists, or the first of them if neither exists. Older versions ignored
-    /// `XDG_CONFIG_HOME`.
+    /// `XDG_CONFIG_HOME`. In a browser, the home is a part of `localStorage`.
     ///
     /// # Errors
     /// [`HomeError::Nowhere`] if none of the variables is set. [`HomeError::Path`] if `CMTP_HOME`
     /// needs shell expansion.
     pub fn from_env() -> Result<Self, HomeError> {
-        let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        if let Some(home) = set("CMTP_HOME") {
-            return Ok(Self::new(text::path(&home).map_err(HomeError::Path)?));
-        }
-        // The XDG Base Directory Specification says to ignore a relative path.
-        let xdg = set("XDG_CONFIG_HOME").filter(|directory| directory.is_absolute());
-        let usual = set("HOME").map(|user| user.join(".config"));
-        let candidates: Vec<_> =
-            [xdg, usual].into_iter().flatten().map(|it| it.join("cmtp")).collect();
-        let path = candidates.iter().find(|path| path.exists()).or(candidates.first());
-        path.map(Self::new).ok_or(HomeError::Nowhere)
+        storage::find_home().map(Self)
     }
 
     /// Returns the path of the file `name` in this directory.
@@ -53,20 +42,13 @@ impl Home {
     ///
     /// A write that fails in such a home is expected. One that fails in any other is a fault.
     pub fn is_read_only(&self) -> bool {
-        self.create().and_then(|()| tempfile::tempfile_in(&self.0)).is_err_and(|error| {
-            matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
-        })
+        storage::is_read_only(&self.0)
     }
 
     /// Locks the directory against writes by other processes until the result is dropped.
     pub(crate) fn lock(&self) -> io::Result<HomeLock> {
         self.create()?;
-        let lock = File::create(self.file("lock"))?;
-        match lock.try_lock() {
-            Ok(()) => Ok(HomeLock(lock)),
-            Err(TryLockError::WouldBlock) => lock.lock().map(|()| HomeLock(lock)),
-            Err(TryLockError::Error(error)) => Err(error),
-        }
+        HomeLock::acquire(&self.file("lock"))
     }
 
     /// Removes temporary files left by killed processes. They may hold plaintext copies of secrets
@@ -75,14 +57,14 @@ impl Home {
     /// The caller must hold the lock, like every writer.
     #[cfg(feature = "keyring")]
     pub(crate) fn sweep(&self) -> io::Result<()> {
-        for entry in fs::read_dir(&self.0)? {
+        for entry in std::fs::read_dir(&self.0)? {
             let entry = entry?;
             if entry
                 .file_name()
                 .as_encoded_bytes()
                 .starts_with(cmtp_base::files::TEMP_PREFIX.as_bytes())
             {
-                fs::remove_file(entry.path())?;
+                std::fs::remove_file(entry.path())?;
             }
         }
         Ok(())
@@ -90,11 +72,7 @@ impl Home {
 
     /// Creates the directory if it is missing, accessible only to its owner.
     pub(crate) fn create(&self) -> io::Result<()> {
-        let mut builder = fs::DirBuilder::new();
-        builder.recursive(true);
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.create(&self.0)
+        storage::create_private_directory(&self.0)
     }
 }
 
@@ -104,14 +82,7 @@ impl Home {
 /// Any I/O error.
 pub fn create_in_home(home: &Home, name: &str) -> io::Result<()> {
     home.create()?;
-    fs::create_dir_all(home.file(name))
-}
-
-impl Drop for HomeLock {
-    fn drop(&mut self) {
-        // Closing is not enough: a child that was forked meanwhile would hold the lock for its life.
-        let _closing_follows = self.0.unlock();
-    }
+    storage::create_directory(&home.file(name))
 }
 
 /// An error from [`Home::from_env`].
@@ -124,4 +95,10 @@ pub enum HomeError {
     /// `CMTP_HOME` needs shell expansion.
     #[error("CMTP_HOME {0}")]
     Path(BadPath),
+    /// The page has no `localStorage`.
+    #[cfg(target_arch = "wasm32")]
+    #[error(
+        "this page can't use localStorage; allow the site to store data, and connect from a page, not a worker"
+    )]
+    NoStorage,
 }

@@ -1,20 +1,27 @@
 //! Caller identities: Ed25519 keys, stored or ephemeral.
 
+mod key;
 #[cfg(feature = "keyring")]
 pub(crate) mod keyring;
 pub(crate) mod token;
 pub(crate) mod token_source;
 
 use std::fmt;
+use std::sync::Arc;
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
-use aws_lc_rs::error::Unspecified;
-use aws_lc_rs::{hmac, rand};
 use cmtp_base::entropy::NoEntropy;
+#[cfg(not(target_arch = "wasm32"))]
 use cmtp_codec::log::VerifierKeyError;
-use cmtp_codec::{PublicKey, RecoveryCommitment, SignatureError, SigningKey};
+use cmtp_codec::{PublicKey, RecoveryCommitment, Signature, SignatureError, SigningKey};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use zeroize::Zeroizing;
+
+use crate::identity::key::Key;
+use crate::message::request::PrepareError;
+use crate::system::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use crate::system::error::Unspecified;
+use crate::system::hmac;
+use crate::system::rand::{SecureRandom, SystemRandom};
 
 /// A caller's Ed25519 key: one persona of a user.
 ///
@@ -30,7 +37,8 @@ use zeroize::Zeroizing;
 /// # Ok::<(), cmtp_client::IdentityError>(())
 /// ```
 pub struct Identity {
-    key: SigningKey,
+    did: PublicKey,
+    key: Key,
     /// Derives file names and the file encryption key.
     names: hmac::Key,
     seals_files: bool,
@@ -47,7 +55,7 @@ impl Identity {
     pub fn ephemeral() -> Result<Self, IdentityError> {
         let mut seed = Zeroizing::new([0; 32]);
         // The library's error has no details to preserve.
-        let filled = rand::fill(&mut *seed);
+        let filled = SystemRandom::new().fill(&mut *seed);
         filled.map_err(|Unspecified| SignatureError::Mismatch)?;
         Self::from_seed(&seed)
     }
@@ -57,14 +65,18 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::Crypto`] if the crypto library rejects the seed.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, IdentityError> {
-        let names = hmac::Key::new(hmac::HMAC_SHA256, seed);
         let key = SigningKey::from_seed(seed)?;
-        Ok(Self { key, names, seals_files: false, is_temporary: false, recovery: None })
+        Ok(Self::new(key.public(), Key::Local(Arc::new(key)), seed))
+    }
+
+    fn new(did: PublicKey, key: Key, secret: &[u8; 32]) -> Self {
+        let names = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        Self { did, key, names, seals_files: false, is_temporary: false, recovery: None }
     }
 
     /// Returns the public key, which displays as a DID.
     pub const fn did(&self) -> PublicKey {
-        self.key.public()
+        self.did
     }
 
     /// Derives a stable file name of 32 hexadecimal digits from this persona and `what`.
@@ -104,11 +116,14 @@ impl Identity {
             return Ok(text);
         }
         let mut bytes = text.into_bytes();
-        let sealed = self
-            .file_key()
-            .and_then(|key| key.seal_in_place_append_tag(Aad::from(name), &mut bytes));
-        let nonce = sealed.map_err(|Unspecified| NoEntropy)?;
-        bytes.extend_from_slice(nonce.as_ref());
+        let mut nonce = [0; NONCE_LEN];
+        // Not from `entropy`, whose buffer a forked child shares.
+        let sealed = SystemRandom::new().fill(&mut nonce).and_then(|()| {
+            let nonce = Nonce::assume_unique_for_key(nonce);
+            self.file_key()?.seal_in_place_append_tag(nonce, Aad::from(name), &mut bytes)
+        });
+        sealed.map_err(|Unspecified| NoEntropy)?;
+        bytes.extend_from_slice(&nonce);
         Ok(format!("{SEALED}{}\n", BASE64URL_NOPAD.encode(&bytes)))
     }
 
@@ -125,21 +140,25 @@ impl Identity {
         String::from_utf8(opened.to_vec()).ok()
     }
 
-    fn file_key(&self) -> Result<RandomizedNonceKey, Unspecified> {
-        RandomizedNonceKey::new(&AES_256_GCM, hmac::sign(&self.names, FILE_KEY).as_ref())
+    fn file_key(&self) -> Result<LessSafeKey, Unspecified> {
+        UnboundKey::new(&AES_256_GCM, hmac::sign(&self.names, FILE_KEY).as_ref())
+            .map(LessSafeKey::new)
     }
 
     /// Signs `lines` as an audit report: a signed note under this identity's DID.
     ///
     /// # Errors
     /// [`VerifierKeyError`] if the key is invalid, which an identity's key never is.
+    #[cfg(not(target_arch = "wasm32"))]
     pub fn sign_report(&self, lines: &str) -> Result<String, VerifierKeyError> {
-        cmtp_codec::audit::sign_report(lines, &self.key)
+        cmtp_codec::audit::sign_report(lines, self.key().ok_or(VerifierKeyError::Form)?)
     }
 
     /// Signs a claim about responses that this identity has received.
     pub fn sign_claim(&self, claim: &mut cmtp_codec::claim::Claim) {
-        claim.sign(&self.key);
+        if let Some(key) = self.key() {
+            claim.sign(key);
+        }
     }
 
     /// Returns the commitment to this identity's recovery key, if any.
@@ -153,19 +172,53 @@ impl Identity {
         Self { recovery: Some(recovery), ..self }
     }
 
-    pub(crate) const fn key(&self) -> &SigningKey {
-        &self.key
+    /// Returns the private key, unless it is external.
+    pub(crate) const fn key(&self) -> Option<&Arc<SigningKey>> {
+        match &self.key {
+            Key::Local(key) => Some(key),
+            Key::External(_) => None,
+        }
+    }
+
+    /// Signs `payload` for `usage`. Keep the result for retries: an external key may not give it again.
+    pub(crate) fn sign<'a>(
+        &'a self,
+        usage: &'a str,
+        payload: &'a [u8],
+    ) -> impl Future<Output = Result<Signature, PrepareError>> + 'a {
+        self.key.sign(usage, payload)
     }
 }
 
+/// Creates an identity whose private key is outside of this process, such as one of WebCrypto.
+///
+/// `sign` returns the Ed25519 signature of its argument, or `None` if it fails. `secret` is random, and is stored
+/// with the key. It takes the seed's place in deriving file names and salts.
+///
+/// The identity logs in and makes calls. It can't sign where nothing is awaited: in
+/// [`Request::prepare`](crate::Request::prepare), reports, claims, services and duplex input.
+pub fn external_identity<F>(
+    public: PublicKey,
+    secret: &[u8; 32],
+    sign: impl Fn(Vec<u8>) -> F + Send + Sync + 'static,
+) -> Identity
+where
+    F: Future<Output = Option<Signature>> + Send + 'static,
+{
+    Identity::new(public, Key::External(Box::new(move |message| Box::pin(sign(message)))), secret)
+}
+
 /// Returns the private key of `identity`, with which a door signs the input of a duplex call.
-pub const fn signing_key(identity: &Identity) -> &SigningKey {
-    identity.key()
+///
+/// # Errors
+/// [`PrepareError::Signer`] if the key is external.
+pub fn signing_key(identity: &Identity) -> Result<&SigningKey, PrepareError> {
+    identity.key().map(Arc::as_ref).ok_or(PrepareError::Signer)
 }
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity").field("key", &self.key).finish()
+        f.debug_struct("Identity").field("did", &self.did).finish()
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! It may use the codec and the crates in `shared`, and knows neither audits nor the door. Programs depend on
 //! `cmtp-client`, which re-exports the stable part of this crate. Start from [`Channel`], [`Request`] and [`Answer`].
+//!
+//! Without its features, it also runs in a browser. There, a file `NAME_browser.rs` replaces `NAME.rs`.
 
 #![expect(missing_docs, reason = "many items are public only for the other inner crates")]
 
@@ -21,6 +23,8 @@ mod quic;
 #[cfg(feature = "bus")]
 pub mod service;
 pub mod session;
+#[cfg_attr(target_arch = "wasm32", path = "system_browser.rs")]
+mod system;
 #[cfg(test)]
 mod testing;
 pub mod trust;
@@ -55,7 +59,7 @@ pub use crate::identity::keyring::{
     Keyring, KeyringError, Passphrase, Persona, PersonaKeys, PersonaName, PersonaNameError,
 };
 pub use crate::identity::token::{Token, TokenError};
-pub use crate::identity::{Identity, IdentityError, signing_key};
+pub use crate::identity::{Identity, IdentityError, external_identity, signing_key};
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
 #[cfg(feature = "view")]

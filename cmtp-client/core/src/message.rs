@@ -6,7 +6,11 @@ pub(crate) mod error;
 pub(crate) mod input;
 #[cfg(feature = "view")]
 pub(crate) mod json;
-#[cfg_attr(not(feature = "view"), path = "message/masking_disabled.rs")]
+#[cfg_attr(target_arch = "wasm32", path = "message/masking_browser.rs")]
+#[cfg_attr(
+    not(any(feature = "view", target_arch = "wasm32")),
+    path = "message/masking_disabled.rs"
+)]
 mod masking;
 #[cfg(all(test, feature = "view"))]
 #[expect(dead_code, reason = "only its tests use the twin in this build")]

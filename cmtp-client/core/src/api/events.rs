@@ -6,6 +6,7 @@ mod position;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
+use cmtp_base::runtime;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{FieldIndex, Status, Step};
@@ -202,7 +203,7 @@ impl Events {
             let is_rejected = lines.streaming().is_rejected();
             match head {
                 Ok(()) if is_rejected => match self.finish().await? {
-                    true => tokio::time::sleep(RETRY_DELAY).await,
+                    true => runtime::sleep(RETRY_DELAY).await,
                     false => return Ok(()),
                 },
                 Ok(()) => {
@@ -228,7 +229,7 @@ impl Events {
             match lines.next().await {
                 Ok(Some(line)) => return Ok(Some(self.advance_past(Event::read(&line)?))),
                 Ok(None) => match self.finish().await? {
-                    true => tokio::time::sleep(RETRY_DELAY).await,
+                    true => runtime::sleep(RETRY_DELAY).await,
                     false => return Ok(None),
                 },
                 Err(error) => self.recover(error).await?,
@@ -318,7 +319,7 @@ impl Events {
             (Some(step), _) if self.outage.may_retry(&ending) => {
                 if step == Step::FORWARD {
                     // Each attempt costs the node an entry, and it reconnects only once a second.
-                    tokio::time::sleep(PEER_RETRY_DELAY).await;
+                    runtime::sleep(PEER_RETRY_DELAY).await;
                 }
                 Ok(true)
             }
@@ -333,7 +334,7 @@ impl Events {
             return Err(ChannelError::from(error).into());
         }
         (self.lines, self.is_confirmed) = (None, false);
-        tokio::time::sleep(RETRY_DELAY).await;
+        runtime::sleep(RETRY_DELAY).await;
         Ok(())
     }
 }

@@ -3,8 +3,9 @@
 mod member;
 
 use std::fmt::Write;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use cmtp_base::clock;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
@@ -101,7 +102,7 @@ impl Group {
     /// As [`Group::ack`].
     pub async fn seek(&self, to: Beginning) -> Result<Answer, ChannelError> {
         // Seeking to the current time skips every existing event.
-        let now = || Beginning::Since(SystemTime::now()).text();
+        let now = || Beginning::Since(clock::system_time()).text();
         self.command("seek", to.text().or_else(now).map(|to| ("to", to)).into_iter().collect())
             .await
     }

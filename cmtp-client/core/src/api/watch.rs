@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::clock;
+use cmtp_base::runtime::{self, Instant, sleep_until};
 use cmtp_spec::Status;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::Value;
-use tokio::time::{Instant, sleep_until};
 
 use crate::api::events::{Event, Events, EventsError};
 use crate::api::state::{KeptRow, Presence, State, StateError};
@@ -281,7 +281,7 @@ impl Update {
 async fn wait_until(time: Option<u64>) {
     let Some(time) = time else { return std::future::pending().await };
     while let Some(left) = time.checked_sub(clock::now()) {
-        tokio::time::sleep(Duration::from_micros(left).min(RECHECK_DELAY)).await;
+        runtime::sleep(Duration::from_micros(left).min(RECHECK_DELAY)).await;
     }
 }
 

@@ -5,14 +5,14 @@ use std::error::Error;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use cmtp_base::clock::{self, Micros};
+use cmtp_base::clock::{self, Instant, Micros};
+use cmtp_base::runtime::{self, AbortOnDropHandle};
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
 use quinn::ConnectionError;
 use tokio::sync::Mutex;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::connection::Connection;
 use crate::connection::client::Client;
@@ -255,7 +255,7 @@ impl Channel {
         };
         let (client, now) = (&self.inner.client, clock::now());
         let node_now = client.sessions().node_time(&node, now);
-        Ok(request.prepare_at(client.identity(), node, now, node_now)?)
+        Ok(request.draft(client.identity(), node, now, node_now)?.sign(client.identity()).await?)
     }
 
     /// Sends a prepared request, and retries it if the status allows that or no response arrived.
@@ -298,7 +298,7 @@ impl Channel {
             let Some(wait) = wait.filter(|&wait| fits(wait, until)) else {
                 return last();
             };
-            tokio::time::sleep(wait).await;
+            runtime::sleep(wait).await;
             // [IDM-6] A retry sends the same origin bytes, on any connection.
             self.inner.resent.fetch_add(1, Ordering::Relaxed);
         }
@@ -367,7 +367,7 @@ impl Channel {
             {
                 return Ok(connection);
             }
-            let connected = tokio::time::timeout(left, self.connect()).await;
+            let connected = runtime::timeout(left, self.connect()).await;
             let error = match connected {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => error,
@@ -380,7 +380,7 @@ impl Channel {
             let wait = backoff.next().filter(|&wait| error.is_retryable() && fits(wait, deadline));
             let Some(wait) = wait else { return Err(error.into()) };
             last = Some(error);
-            tokio::time::sleep(wait).await;
+            runtime::sleep(wait).await;
         }
     }
 }
@@ -404,7 +404,7 @@ pub async fn send_until_answered(
 ) -> Result<Answer, ChannelError> {
     let until = clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
     let sent = channel.send_with_retries(request, until, |_, _| None);
-    let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
+    let sent = runtime::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
     // An attempt before the timeout may have taken effect.
     sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut).of(request, false)))
 }
@@ -429,7 +429,7 @@ impl ChannelInner {
         state.pin_node(&self.node, &dialed.connection)?;
         let failover = dialed.address.has_alternatives.then(|| {
             let failover = Failover::new(&dialed, self.dialer(state));
-            AbortOnDropHandle::new(tokio::spawn(fail_over(Arc::downgrade(self), failover)))
+            AbortOnDropHandle::new(runtime::spawn(fail_over(Arc::downgrade(self), failover)))
         });
         self.connections.fetch_add(1, Ordering::Relaxed);
         let Dialed { connection, address } = dialed;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::clock;
+use cmtp_base::runtime::{self, Instant, timeout};
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;
-use tokio::time::{Instant, timeout};
 
 use crate::connection::Connection;
 use crate::connection::dial::Dialer;
@@ -26,6 +26,7 @@ use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
 use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
+use crate::system;
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
 use crate::url;
@@ -278,11 +279,11 @@ impl Client {
         }
         // Let each connection's driver task send, including those of connections that were closed
         // just before.
-        tokio::task::yield_now().await;
+        runtime::yield_now().await;
         let sending = async {
             for (connection, before) in closed {
                 while connection.stats().udp_tx.datagrams <= before {
-                    tokio::time::sleep(SEND_POLL).await;
+                    runtime::sleep(SEND_POLL).await;
                 }
             }
         };
@@ -401,7 +402,7 @@ impl Client {
         if let Some(endpoint) = slot {
             return Ok(endpoint.clone());
         }
-        let endpoint = Endpoint::client(wildcard(address)).map_err(ConnectError::Socket)?;
+        let endpoint = system::udp_endpoint(wildcard(address)).map_err(ConnectError::Socket)?;
         *slot = Some(endpoint.clone());
         Ok(endpoint)
     }

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_base::runtime::{self, JoinSet};
 use futures::future::BoxFuture;
-use tokio::task::JoinSet;
 
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::quic::error::ConnectError;
+use crate::system;
 use crate::trust::Trust;
 use crate::url;
 
@@ -75,10 +76,9 @@ impl Dialer {
     /// Connects to an address of `self.host`, which is one name. `is_listed` is whether the URL
     /// has other names too.
     async fn dial_host(self, is_listed: bool) -> Result<Dialed, ConnectError> {
-        let found = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
-        let found =
+        let found = system::lookup(&self.host, self.port).await;
+        let mut sockets =
             found.map_err(|source| ConnectError::Lookup { host: self.host.clone(), source })?;
-        let mut sockets: Vec<_> = found.collect();
         sockets.sort_by_key(|socket| self.silent.as_ref().is_some_and(|it| it.socket == *socket));
         let has_alternatives = is_listed || are_several_machines(&sockets);
         let dial = |socket| {
@@ -99,7 +99,7 @@ where
     let mut running = JoinSet::new();
     for (turn, attempt) in (0..).zip(attempts) {
         running.spawn(async move {
-            tokio::time::sleep(HEAD_START * turn).await;
+            runtime::sleep(HEAD_START * turn).await;
             attempt.await
         });
     }

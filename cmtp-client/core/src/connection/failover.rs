@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use cmtp_base::runtime::{sleep, timeout};
 
 use crate::connection::Connection;
 use crate::connection::dial::{Address, Dialed, Dialer, HEAD_START, KEEP_ALIVE};

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::clock;
+use cmtp_base::runtime;
 use cmtp_codec::mesh::{FORWARDED_LAYERS, link_payload};
 use cmtp_codec::{
     Assembler, Auth, DecodeErrorKind, Frame, FrameReader, KeyList, Part, PublicKey, SigningKey,
     Source, Verified,
 };
 use cmtp_spec::{CloseCode, binding, limits, uses};
-use quinn::{ConnectionError, Endpoint, RecvStream};
+use quinn::{ConnectionError, RecvStream};
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 
@@ -24,6 +25,7 @@ use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
 use crate::quic::tls::{self, NodeVerifier};
 use crate::quic::wire::{Established, Wire};
+use crate::system;
 use crate::trust::Trust;
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::url::{self, UrlError};
@@ -66,16 +68,16 @@ impl PeerLink {
     /// [`LinkError`] if the peer is unreachable, is another node, or rejects this one.
     pub async fn connect(config: LinkConfig<'_>) -> Result<(Self, LogSeen), LinkError> {
         let timed_out = |_elapsed| LinkError::TimedOut(config.address.to_owned());
-        tokio::time::timeout(CONNECT_TIMEOUT, Self::open(&config)).await.map_err(timed_out)?
+        runtime::timeout(CONNECT_TIMEOUT, Self::open(&config)).await.map_err(timed_out)?
     }
 
     async fn open(config: &LinkConfig<'_>) -> Result<(Self, LogSeen), LinkError> {
         let trust = Trust::Known { root: config.peer, number: config.known_list };
         let connect = |(host, port): (String, u16)| async move {
-            let found = tokio::net::lookup_host((host.clone(), port)).await;
+            let found = system::lookup(&host, port).await;
             let found =
                 found.map_err(|source| ConnectError::Lookup { host: host.clone(), source })?;
-            race(&host, found.map(|address| establish(address, trust))).await
+            race(&host, found.into_iter().map(|address| establish(address, trust))).await
         };
         let members = url::addresses(config.address)?.into_iter();
         let mut established = race(config.address, members.map(connect)).await?;
@@ -191,7 +193,7 @@ impl LinkResponse {
 
 /// Connects to one address and authenticates the node there.
 async fn establish(address: SocketAddr, trust: Trust) -> Result<Established, ConnectError> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = system::tls_provider();
     let verifier = Arc::new(NodeVerifier::new(&provider, None, false));
     let crypto =
         tls::quic_config(provider, verifier.clone(), Resumption::disabled(), binding::PEER_ALPN)?;
@@ -204,7 +206,7 @@ async fn establish(address: SocketAddr, trust: Trust) -> Result<Established, Con
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     // The socket lives as long as its connection.
-    let endpoint = Endpoint::client(any).map_err(ConnectError::Socket)?;
+    let endpoint = system::udp_endpoint(any).map_err(ConnectError::Socket)?;
     let quic = endpoint.connect_with(config, address, SERVER_NAME)?.await?;
     let (control, settings, keys) = Control::open(&quic).await.inspect_err(|it| it.close(&quic))?;
     let chain = quic.peer_identity();

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::runtime::{self, AbortOnDropHandle};
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, Layer};
 use cmtp_spec::{Opcode, Status, binding, remedies};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
@@ -380,7 +380,7 @@ impl Streaming {
     fn keep_session(&mut self) {
         if self.needs_renewal_task() {
             let keeping = keep_session(Arc::clone(&self.authenticator));
-            self.renewal_task = Some(AbortOnDropHandle::new(tokio::spawn(keeping)));
+            self.renewal_task = Some(AbortOnDropHandle::new(runtime::spawn(keeping)));
         }
     }
 }
@@ -442,14 +442,14 @@ impl Streaming {
 fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
     let keeping = async move {
         loop {
-            tokio::time::sleep(authenticator.time_left()).await;
+            runtime::sleep(authenticator.time_left()).await;
             authenticator.renew_if_due().await;
             // Another request may have sent the new token already.
             if !authenticator.current().is_token_known()
                 && let Err(error) = send_token(&authenticator).await
             {
                 tracing::debug!(%error, "failed to send the renewed token");
-                tokio::time::sleep(RESEND_DELAY).await;
+                runtime::sleep(RESEND_DELAY).await;
             }
         }
     };
@@ -458,7 +458,7 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
 
 /// [SES-5] Sends the current token with a session list request, which needs no scope.
 async fn send_token(authenticator: &Arc<Authenticator>) -> Result<Answer, CallError> {
-    let request = authenticator.prepare(session::list_request()?)?;
+    let request = authenticator.prepare(session::list_request()?).await?;
     Streaming::call(authenticator, &request).await
 }
 

@@ -13,10 +13,11 @@ use rustls::client::{
     ClientSessionMemoryCache, ClientSessionStore, Resumption, Tls12ClientSessionValue,
     Tls13ClientSessionValue, WebPkiServerVerifier,
 };
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
 use crate::quic::tls::{self, NodeVerifier, TlsError};
+use crate::system;
 
 /// The TLS sessions and address tokens of one client, and therefore of one persona.
 ///
@@ -51,7 +52,7 @@ pub(crate) struct TlsProfile {
 impl TlsSessions {
     pub(crate) fn new() -> Self {
         Self {
-            provider: Arc::new(aws_lc_rs::default_provider()),
+            provider: system::tls_provider(),
             authorities: OnceLock::new(),
             profiles: Mutex::default(),
             // [IDY-7] A client MUST NOT send one persona's ticket or address token on a connection
@@ -62,11 +63,11 @@ impl TlsSessions {
 
     /// Returns the profile for `ca_check`, and creates it on first use.
     pub(crate) fn profile(&self, ca_check: CaCheck) -> Result<Arc<TlsProfile>, TlsError> {
-        let system = || tls::system_authorities(self.provider.clone());
+        let load = || system::authorities(self.provider.clone());
         // Loading the system's CAs is slow, so it is done lazily.
         let authorities = match ca_check {
             CaCheck::Skip => None,
-            _ => self.authorities.get_or_init(system).clone(),
+            _ => self.authorities.get_or_init(load).clone(),
         };
         let mut profiles = self.profiles();
         let slot = &mut profiles[ca_check as usize];

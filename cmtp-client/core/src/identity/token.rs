@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::{Auth, Digest, Frame, PublicKey};
 use cmtp_spec::{limits, uses};
 use data_encoding::BASE64URL_NOPAD;
+use tokio::sync::OnceCell;
 
 use crate::identity::Identity;
+use crate::message::request::PrepareError;
 
 /// An access token. Only the issuing node can verify it, so the client treats it as opaque.
 ///
@@ -123,50 +126,58 @@ pub enum TokenError {
     },
 }
 
-/// Both forms of the AUTH frame for one token and connection, encoded once.
+/// Both forms of the AUTH frame for one token and connection, signed and encoded once.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    digest: Digest,
-    shown: Bytes,
+    token: Token,
+    identity: Arc<Identity>,
+    /// What the proof of possession signs.
+    payload: Vec<u8>,
+    shown: OnceCell<Bytes>,
     known: Bytes,
 }
 
 impl Credentials {
-    /// Signs the proof of possession for `token` on the connection with this exporter value.
+    /// Creates the credentials for `token` on the connection with this exporter value.
     pub(crate) fn new(
         token: &Token,
-        identity: &Identity,
+        identity: &Arc<Identity>,
         exporter: &[u8; 32],
         node: &PublicKey,
     ) -> Self {
-        // Chapter 9: E ‖ node root key 32 ‖ token digest 32.
-        let payload = [*exporter, node.0, token.digest.0].concat();
-        let proof = identity.key().sign(uses::AUTH, &payload);
-        let encode = |auth| {
-            let mut bytes = BytesMut::new();
-            Frame::Auth(auth).encode(&mut bytes);
-            bytes.freeze()
-        };
         Self {
-            digest: token.digest,
-            shown: encode(Auth::Shown { proof, token: token.bytes.clone() }),
+            token: token.clone(),
+            identity: Arc::clone(identity),
+            // Chapter 9: E ‖ node root key 32 ‖ token digest 32.
+            payload: [*exporter, node.0, token.digest.0].concat(),
+            shown: OnceCell::new(),
             known: encode(Auth::Known(token.digest)),
         }
     }
 
     pub(crate) const fn digest(&self) -> Digest {
-        self.digest
+        self.token.digest
     }
 
-    /// Returns the AUTH frame with token and proof.
-    pub(crate) fn shown(&self) -> Bytes {
-        self.shown.clone()
+    /// Returns the AUTH frame with token and proof. The first call signs the proof.
+    pub(crate) async fn shown(&self) -> Result<Bytes, PrepareError> {
+        let sign = || async {
+            let proof = self.identity.sign(uses::AUTH, &self.payload).await?;
+            Ok(encode(Auth::Shown { proof, token: self.token.bytes.clone() }))
+        };
+        self.shown.get_or_try_init(sign).await.cloned()
     }
 
     /// Returns the AUTH frame with only the digest.
     pub(crate) fn known(&self) -> Bytes {
         self.known.clone()
     }
+}
+
+fn encode(auth: Auth) -> Bytes {
+    let mut bytes = BytesMut::new();
+    Frame::Auth(auth).encode(&mut bytes);
+    bytes.freeze()
 }
 
 /// Maximum size of a token file: the longest token plus white space.
@@ -201,14 +212,14 @@ mod tests {
         }
     }
 
-    #[test]
-    fn auth_is_proved_for_one_connection_and_one_node() {
-        let identity = Identity::from_seed(&[1; 32]).unwrap();
+    #[tokio::test]
+    async fn auth_is_proved_for_one_connection_and_one_node() {
+        let identity = Arc::new(Identity::from_seed(&[1; 32]).unwrap());
         let token = Token::new("t").unwrap();
         let (exporter, node) = ([7; 32], PublicKey([9; 32]));
         let credentials = Credentials::new(&token, &identity, &exporter, &node);
         let mut reader = cmtp_codec::FrameReader::new(0);
-        reader.push_bytes(credentials.shown());
+        reader.push_bytes(credentials.shown().await.unwrap());
         let Some(Frame::Auth(Auth::Shown { proof, token: shown })) = reader.next_frame().unwrap()
         else {
             unreachable!("AUTH of form 1")

@@ -1,7 +1,9 @@
 //! The log of requests that the door or the node rejected.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use cmtp_base::clock::Instant;
 
 use cmtp_codec::display::printable;
 use cmtp_codec::http::link_secrets;

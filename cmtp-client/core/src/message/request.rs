@@ -8,11 +8,11 @@ use cmtp_base::clock::{self, Micros};
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::{ForwardedTarget, ForwardedTargetError};
-use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, Salt};
-use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Opcode, Step, limits};
+use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, Salt, Signature};
+use cmtp_spec::{FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Step, limits, uses};
 use uuid::{Builder, Uuid};
 
-use crate::identity::{Identity, REPEATED};
+use crate::identity::{Identity, REPEATED, signing_key};
 use crate::message::attempts::Attempts;
 use crate::message::input::{InputReceiver, InputSender, input_channel};
 
@@ -168,17 +168,17 @@ impl Request {
         audience: PublicKey,
         now: u64,
     ) -> Result<PreparedRequest, PrepareError> {
-        self.prepare_at(identity, audience, now, now)
+        self.draft(identity, audience, now, now)?.sign_now(identity)
     }
 
-    /// Like [`Request::prepare`], with `node_now` as the estimated time on the node's clock.
-    pub(crate) fn prepare_at(
+    /// Like [`Request::prepare`], but does not sign yet. `node_now` is the estimated time on the node's clock.
+    pub(crate) fn draft(
         self,
         identity: &Identity,
         audience: PublicKey,
         now: u64,
         node_now: u64,
-    ) -> Result<PreparedRequest, PrepareError> {
+    ) -> Result<Draft, PrepareError> {
         // [HTP-21] The API gets a key that depends on the caller's.
         if identity.is_temporary
             && self.target.is_write()
@@ -233,15 +233,16 @@ impl Request {
         // [MSH-9] A server accepts only a signed origin, also for a read.
         let is_forwarded = ForwardedTarget::is_opcode(self.target.opcode());
         if self.signed || self.target.is_write() || is_forwarded {
-            chain.append_signed(&mut origin, identity.key())?;
-        } else {
-            chain.append(&origin)?;
+            origin.flags.0 |= LayerFlags::SIGNED.0;
+            // The hash covers the flag, but not the signature, which `Draft` replaces.
+            origin.signature = Some(Signature([0; 64]));
         }
+        chain.append(&origin)?;
         let origin = Arc::new(origin);
         let secrets = self.secrets;
         // [IDM-12] A request with the user's id may have been built and sent before.
         let is_new_write = self.target.is_write() && self.id.is_none();
-        Ok(PreparedRequest {
+        Ok(Draft(PreparedRequest {
             attempts: if is_new_write { Attempts::none_yet() } else { Attempts::default() },
             names_events: self.names_events,
             origin,
@@ -253,7 +254,7 @@ impl Request {
             audience,
             sent_before: false,
             input: None,
-        })
+        }))
     }
 }
 
@@ -274,6 +275,39 @@ impl Request {
     pub const fn inline_token(mut self, token: [u8; 16]) -> Self {
         self.inline_token = Some(token);
         self
+    }
+}
+
+/// A request whose origin lacks only its signature.
+///
+/// [IDM-6] Signing consumes it, so every attempt sends the same signature.
+pub(crate) struct Draft(PreparedRequest);
+
+impl Draft {
+    /// Signs the origin, unless the request is unsigned.
+    pub(crate) async fn sign(
+        mut self,
+        identity: &Identity,
+    ) -> Result<PreparedRequest, PrepareError> {
+        let head = self.0.head();
+        if let Some(signature) = self.signature() {
+            *signature = identity.sign(uses::LAYER, &head.0).await?;
+        }
+        Ok(self.0)
+    }
+
+    /// Like [`Draft::sign`], but fails if that would have to wait for an external key.
+    pub(crate) fn sign_now(mut self, identity: &Identity) -> Result<PreparedRequest, PrepareError> {
+        let head = self.0.head();
+        if let Some(signature) = self.signature() {
+            *signature = signing_key(identity)?.sign(uses::LAYER, &head.0);
+        }
+        Ok(self.0)
+    }
+
+    fn signature(&mut self) -> Option<&mut Signature> {
+        // A draft's origin is not shared, so this copies nothing.
+        Arc::make_mut(&mut self.0.origin).signature.as_mut()
     }
 }
 
@@ -392,6 +426,9 @@ pub enum PrepareError {
          Idempotency-Key after this program restarts; create an identity: cmtp id new"
     )]
     TemporaryKey,
+    /// The identity's key is outside of this process, as in a browser, and gave no signature.
+    #[error("the identity's external key failed to sign")]
+    Signer,
 }
 
 impl PrepareError {

@@ -8,6 +8,7 @@ use cmtp_codec::Digest;
 
 use crate::identity::Identity;
 use crate::identity::token::{Credentials, Token};
+use crate::message::request::PrepareError;
 use crate::message::verifier::Expected;
 
 /// The credentials for requests, and the values that their responses must match.
@@ -31,7 +32,7 @@ impl Authentication {
     pub(crate) fn with_token(
         &self,
         token: &Token,
-        identity: &Identity,
+        identity: &Arc<Identity>,
         exporter: &[u8; 32],
     ) -> Self {
         let credentials = Credentials::new(token, identity, exporter, &self.expected.root);
@@ -49,9 +50,12 @@ impl Authentication {
     }
 
     /// Returns the AUTH frame with the whole token or its digest, or `None` if there is no token.
-    pub(crate) fn frame(&self, whole_token: bool) -> Option<Bytes> {
-        let credentials = self.credentials.as_ref()?;
-        Some(if whole_token { credentials.shown() } else { credentials.known() })
+    pub(crate) async fn frame(&self, whole_token: bool) -> Result<Option<Bytes>, PrepareError> {
+        match &self.credentials {
+            // Boxed, because few requests have the whole token.
+            Some(credentials) if whole_token => Box::pin(credentials.shown()).await.map(Some),
+            credentials => Ok(credentials.as_ref().map(Credentials::known)),
+        }
     }
 
     /// Records that the node now knows the token by its digest.

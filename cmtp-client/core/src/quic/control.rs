@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use cmtp_base::runtime;
 use cmtp_base::{StreamTypeError, read_stream_type};
 use cmtp_codec::log::{Growth, SignedCheckpoint};
 use cmtp_codec::{DecodeError, DecodeErrorKind, Frame, FrameReader, KeyList, Verified};
@@ -140,7 +141,7 @@ pub(crate) async fn take(
     shown: Growth,
 ) -> LogSeen {
     let logs = Arc::clone(logs);
-    let taken = tokio::task::spawn_blocking(move || logs.take(&keys, known.as_ref(), &shown)).await;
+    let taken = runtime::spawn_blocking(move || logs.take(&keys, known.as_ref(), &shown)).await;
     taken.unwrap_or_else(|panicked| {
         let (path, source) = (PathBuf::new(), io::Error::other(panicked));
         LogSeen::Unknown(Arc::new(KnownLogsError::Io { path, source }))
@@ -247,7 +248,7 @@ impl Control {
                 }
                 stream = connection.accept_uni() => {
                     let Ok(stream) = stream else { return };
-                    tokio::spawn(reject_extra_stream(connection.clone(), stream));
+                    runtime::spawn(reject_extra_stream(connection.clone(), stream));
                     continue;
                 }
             };

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use cmtp_base::runtime::{self, AbortOnDropHandle};
 use cmtp_codec::Body;
 use cmtp_spec::limits;
 use quinn::SendStream;
 use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::message::input::InputReceiver;
 
@@ -38,7 +38,7 @@ impl PieceWriter {
             // [DUP-8] An end before the last piece aborts the input. The response gives the outcome.
             let _stopped = stream.finish();
         };
-        Self { sent, _task: AbortOnDropHandle::new(tokio::spawn(writing)) }
+        Self { sent, _task: AbortOnDropHandle::new(runtime::spawn(writing)) }
     }
 
     /// Returns the body of the oldest piece whose layer has not come back.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::clock;
+use cmtp_base::runtime::{self, Instant};
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Layer, Link, Part, PublicKey};
 use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
-use tokio::time::Instant;
 
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
@@ -203,7 +203,7 @@ impl ResponseReader {
     async fn part(&mut self) -> Result<Part, CallError> {
         let id = self.exchange.id();
         let late = async |first_layer_deadline: Option<Instant>| match first_layer_deadline {
-            Some(until) => tokio::time::sleep_until(until).await,
+            Some(until) => runtime::sleep_until(until).await,
             None => std::future::pending().await,
         };
         let error = tokio::select! {
@@ -228,7 +228,7 @@ impl ResponseReader {
         if let Some(key) = node_key(part) {
             let listed = self.wire.keys_with(key);
             // On timeout, the part is verified against the current list.
-            let _elapsed = tokio::time::timeout_at(*until, listed).await;
+            let _elapsed = runtime::timeout_at(*until, listed).await;
         }
         self.verifier.renew(&self.wire.keys());
     }
@@ -291,7 +291,7 @@ pub(crate) async fn with_response_timeout<T>(
     response: Pin<&mut impl Future<Output = Result<T, CallError>>>,
 ) -> Result<T, CallError> {
     // Dropping the exchange cancels the request at the node.
-    let result = tokio::time::timeout(response_timeout(request), response).await;
+    let result = runtime::timeout(response_timeout(request), response).await;
     result.unwrap_or(Err(CallError::TimedOut))
 }
 

@@ -9,10 +9,7 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, DigitallySignedStruct, Error, PeerIncompatible, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, Error, PeerIncompatible, SignatureScheme};
 
 use crate::trust::Certificate;
 
@@ -141,15 +138,6 @@ pub(crate) fn quic_config(
     config.enable_early_data = false;
     config.resumption = resumption;
     Ok(QuicClientConfig::try_from(config)?)
-}
-
-/// Loads the system's certificate authorities. Returns `None` if there are no usable ones.
-pub(crate) fn system_authorities(
-    provider: Arc<CryptoProvider>,
-) -> Option<Arc<WebPkiServerVerifier>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()
 }
 
 /// An error from configuring TLS. It indicates a bug in this crate or a faulty build.

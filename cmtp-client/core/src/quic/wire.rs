@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_base::LocalMark;
+use cmtp_base::runtime::{self, JoinHandle};
 use cmtp_codec::{Digest, KeyList, PublicKey, Verified};
 use cmtp_spec::{CloseCode, KeyUse, binding};
 use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
@@ -18,6 +17,7 @@ use crate::quic::control::{Control, LogChecker, Settings, UpdateSender, Updates}
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::{Exchange, ResponseLimits};
 use crate::quic::outgoing::Outgoing;
+use crate::system::LocalMark;
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{KeyListNumbers, TrustedBy};
 
@@ -74,7 +74,7 @@ impl Wire {
         let log_checker =
             LogChecker { logs: Arc::clone(&logs), keys: keys.clone(), credentials, known };
         let (stops, stopped) = mpsc::unbounded_channel();
-        let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender, stopped));
+        let watcher = runtime::spawn(control.watch(quic.clone(), log_checker, sender, stopped));
         Self {
             quic,
             settings,
@@ -141,6 +141,8 @@ impl Wire {
         if request.audience() != self.node {
             return Err(CallError::OtherNode(request.audience()));
         }
+        // An external key may take time, so the checks follow.
+        let auth = authentication.frame(whole_token).await?;
         // [MSH-25] An expired forwarded write can still fetch its outcome.
         if request.is_over() && !request.is_forwarded_write() {
             return Err(CallError::TooLate);
@@ -155,7 +157,6 @@ impl Wire {
             Some(streams) => streams.map_err(CallError::NotSent)?,
             None => Box::pin(self.wait_for_stream()).await?,
         };
-        let auth = authentication.frame(whole_token);
         // [IDM-12] A client that has seen a new log MUST NOT send FIRST with an answer to events.
         let is_first = request.attempts.begin()
             && !(request.names_events && self.logs.has_outlived_restore(&self.node));

@@ -70,11 +70,13 @@ impl Instance {
         let mut id = [0; 16];
         rand::fill(&mut id).map_err(|aws_lc_rs::error::Unspecified| StartError::Randomness)?;
         let stopped = CancellationToken::new();
-        let (instance, identity) = (KeyId(id), service.identity.clone());
+        let instance = KeyId(id);
+        let key = service.identity.key().cloned();
+        let key = key.ok_or_else(|| StartError::Service("its key is external".into()))?;
         Ok(Self {
-            keyring: Keyring::new(client.clone(), identity.clone(), instance, &service.nodes),
+            keyring: Keyring::new(client.clone(), Arc::clone(&key), instance, &service.nodes),
             client,
-            responder: Responder { identity, instance, signed: service.signed },
+            responder: Responder { key, instance, signed: service.signed },
             admission: Admission {
                 nodes: service.nodes.clone(),
                 insecure: service.insecure,

@@ -9,14 +9,12 @@ use async_nats::{Client, Request};
 use cmtp_base::clock;
 use cmtp_bus::{SealError, SealingKey};
 use cmtp_codec::{
-    Ask, Envelope, KeyId, KeyList, KeysError, MacKey, PublicKey, SealedKeys, Verified,
+    Ask, Envelope, KeyId, KeyList, KeysError, MacKey, PublicKey, SealedKeys, SigningKey, Verified,
 };
 use cmtp_spec::{binding, limits};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::identity::Identity;
 
 /// The keys of one route, for one session of its node.
 #[derive(Clone, Debug)]
@@ -30,7 +28,7 @@ pub(crate) struct RouteKeys {
 #[derive(Debug)]
 pub(crate) struct Keyring {
     client: Client,
-    identity: Arc<Identity>,
+    key: Arc<SigningKey>,
     instance: KeyId,
     /// Per-node state. Its lock allows only one key request to a node at a time.
     fetch_state: HashMap<PublicKey, Mutex<FetchState>>,
@@ -57,14 +55,14 @@ struct KeyCache {
 impl Keyring {
     pub(crate) fn new(
         client: Client,
-        identity: Arc<Identity>,
+        key: Arc<SigningKey>,
         instance: KeyId,
         nodes: &[PublicKey],
     ) -> Self {
         let fetch_state =
             || Mutex::new(FetchState { next: Instant::now(), seen: 0, failed: HashMap::new() });
         let fetch_state = nodes.iter().map(|node| (*node, fetch_state())).collect();
-        Self { client, identity, instance, fetch_state, cache: RwLock::default() }
+        Self { client, key, instance, fetch_state, cache: RwLock::default() }
     }
 
     /// Returns the cached keys with this id.
@@ -117,7 +115,7 @@ impl Keyring {
             sealing_key: sealing_key.public(),
             time: clock::now(),
         };
-        let ask = ask.sign(id, self.identity.key());
+        let ask = ask.sign(id, &self.key);
         let subject = node_subject(node, binding::BUS_KEYS_SUFFIX);
         let request = Request::new().payload(ask.to_bytes()).timeout(Some(FETCH_TIMEOUT));
         let reply = self.client.send_request(subject, request).await?;

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cmtp_base::clock;
 use cmtp_base::entropy::{self, NoEntropy};
-use cmtp_codec::{BusRequest, DecodeErrorKind, Envelope, Field, KeyId, Layer, Verified};
+use cmtp_codec::{
+    BusRequest, DecodeErrorKind, Envelope, Field, KeyId, Layer, SigningKey, Verified,
+};
 use cmtp_spec::{BusAuth, BusKind, FieldClass, Status, Step};
 
 use super::call::{Refusal, Reply, is_write};
 use super::keyring::RouteKeys;
-use crate::identity::Identity;
 
 /// Builds the responses of one instance.
 #[derive(Debug)]
 pub(crate) struct Responder {
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) key: Arc<SigningKey>,
     pub(crate) instance: KeyId,
     /// Whether to sign every layer, even if the route does not require it.
     pub(crate) signed: bool,
@@ -69,8 +70,7 @@ impl Responder {
             Ok(reply) => (reply.status, reply.fields, reply.body),
             Err(refusal) => (refusal.status, refusal.into_fields(is_write(request)), None),
         };
-        let mut layer =
-            Layer::new(Step::SERVE, self.identity.did(), clock::now(), entropy::salt()?);
+        let mut layer = Layer::new(Step::SERVE, self.key.public(), clock::now(), entropy::salt()?);
         layer.status = status;
         for field in fields {
             layer = with_field(layer, field)?;
@@ -82,7 +82,7 @@ impl Responder {
         // resulting hash.
         let mut chain = request.chain();
         if self.signed || scheme == BusAuth::SIGNATURE {
-            chain.append_signed(&mut layer, self.identity.key())?;
+            chain.append_signed(&mut layer, &self.key)?;
         } else {
             chain.append(&layer)?;
         }
@@ -98,13 +98,13 @@ impl Responder {
         keys: Option<&RouteKeys>,
         payload: Bytes,
     ) -> Bytes {
-        let (kind, head, actor) = (BusKind::ANSWER, request.head(), self.identity.did());
+        let (kind, head, actor) = (BusKind::ANSWER, request.head(), self.key.public());
         let envelope = match (scheme, keys) {
             (BusAuth::MAC, Some(keys)) => {
                 Envelope::mac(kind, self.instance, actor, head, payload, &keys.answer_key)
             }
             (BusAuth::NONE, _) => Envelope::open(kind, actor, payload),
-            _ => Envelope::sign(kind, KeyId::ZERO, head, payload, self.identity.key()),
+            _ => Envelope::sign(kind, KeyId::ZERO, head, payload, &self.key),
         };
         envelope.to_bytes()
     }

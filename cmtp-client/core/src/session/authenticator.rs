@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use cmtp_base::clock;
+use cmtp_base::runtime;
 use cmtp_codec::Digest;
 use cmtp_spec::{SECOND, Status, binding};
 use futures::future::BoxFuture;
@@ -99,8 +100,8 @@ impl Authenticator {
     }
 
     /// Builds the origin layer of a request to the node.
-    pub(crate) fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
-        self.handshake.prepare(request)
+    pub(crate) async fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
+        self.handshake.prepare(request).await
     }
 
     /// Uses `token` for new requests. Requests in flight are not affected.
@@ -169,7 +170,7 @@ impl Authenticator {
     /// Waits until the session is due for renewal.
     pub(crate) async fn session_due(&self) {
         while !self.is_due() {
-            tokio::time::sleep(self.time_left()).await;
+            runtime::sleep(self.time_left()).await;
         }
     }
 

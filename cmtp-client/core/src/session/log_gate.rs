@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cmtp_base::runtime::{self, sleep, timeout};
 use cmtp_codec::Fqmn;
 use cmtp_codec::log::Growth;
 use cmtp_spec::{JournalMode, Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
 
 use crate::message::error::CallError;
 use crate::message::request::Request;
@@ -111,7 +111,7 @@ impl Authenticator {
             && !is_refresh_scheduled.swap(true, Ordering::Relaxed)
         {
             is_due.store(true, Ordering::Relaxed);
-            tokio::spawn(refresh(Arc::downgrade(self)));
+            runtime::spawn(refresh(Arc::downgrade(self)));
         }
     }
 
@@ -141,7 +141,8 @@ impl Authenticator {
         let target = Fqmn::parse(&format!("{}:[{known}]", binding::LOG_CHECKPOINT));
         let request =
             Request::new(target.map_err(|_never| CallError::Lost)?).journal(JournalMode::NONE);
-        ResponseReader::call(self.wire(), &self.prepare(request)?, &self.current()).await
+        let request = self.prepare(request).await?;
+        ResponseReader::call(self.wire(), &request, &self.current()).await
     }
 }
 

@@ -10,6 +10,7 @@ use cmtp_codec::session::{
     self as messages, Ask, Call, Confirm, Consent, GrantName, Hello, Issued, LoginText, Message,
     Parties, Random, Renew, ScopeTexts, Transcript,
 };
+#[cfg(not(target_arch = "wasm32"))]
 use cmtp_codec::team::Join;
 use cmtp_codec::{
     DecodeErrorKind, Field, Fqmn, Layer, Pattern, PublicKey, RecoveryCommitment, Revocation,
@@ -19,7 +20,7 @@ use cmtp_spec::{FieldIndex, KeyUse, binding};
 
 use crate::identity::Identity;
 use crate::message::error::CallError;
-use crate::message::request::{PrepareError, PreparedRequest, Request};
+use crate::message::request::{Draft, PrepareError, PreparedRequest, Request};
 use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
 use crate::quic::response_reader::ResponseReader;
@@ -141,7 +142,7 @@ impl Handshake {
         let (scope, outside) = (login.scope.clone(), login.outside.clone());
         let message = messages::Answer { scope, recovery, outside }.to_bytes();
         let transcript = transcript.then(&message);
-        let signature = parties.sign(transcript, self.identity.key());
+        let signature = self.sign(&parties, transcript).await?;
         let target = binding::SESSION_ANSWER;
         let reply = self.send(target, message, Some(signature), Some(cookie)).await?;
         let transcript = transcript.then(&reply.body);
@@ -168,7 +169,7 @@ impl Handshake {
     pub(crate) async fn renew(&self, session: &Session) -> Result<Session, LoginError> {
         let parties = self.parties()?;
         let renew = Renew { grant: session.grant }.to_bytes();
-        let signature = parties.sign(Transcript::of_renewal(&renew), self.identity.key());
+        let signature = self.sign(&parties, Transcript::of_renewal(&renew)).await?;
         let reply = self.send(binding::SESSION_RENEW, renew, Some(signature), None).await?;
         let renewed = reply.session(session.grant, &parties)?;
         Ok(Session { again: session.again.clone(), ..renewed })
@@ -181,9 +182,21 @@ impl Handshake {
     }
 
     /// Builds the origin layer of a request to the node.
-    pub(crate) fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
+    pub(crate) async fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
+        self.draft(request)?.sign(&self.identity).await
+    }
+
+    pub(crate) fn draft(&self, request: Request) -> Result<Draft, PrepareError> {
         let (node, now) = (self.wire.node, clock::now());
-        request.prepare_at(&self.identity, node, now, self.sessions.node_time(&node, now))
+        request.draft(&self.identity, node, now, self.sessions.node_time(&node, now))
+    }
+
+    async fn sign(
+        &self,
+        parties: &Parties,
+        transcript: Transcript,
+    ) -> Result<Signature, CallError> {
+        Ok(self.identity.sign(transcript.signature_use(), &parties.payload(transcript)).await?)
     }
 
     fn parties(&self) -> Result<Parties, ConnectError> {
@@ -208,7 +221,7 @@ impl Handshake {
             request = request.field(messages::cookie_field(cookie));
         }
         // [SES-1] A handshake request MUST be sent without AUTH.
-        let request = self.prepare(request).map_err(CallError::from)?;
+        let request = self.prepare(request).await.map_err(CallError::from)?;
         let response = ResponseReader::call(&self.wire, &request, &self.no_token).await?;
         if !response.is_success() {
             let (status, detail) = (response.status(), response.detail().map(str::to_owned));
@@ -263,7 +276,7 @@ impl Offered {
         let Self { handshake, parties, transcript, cookie, .. } = self;
         let consent = Consent::GIVEN.to_bytes();
         let transcript = transcript.then(&consent);
-        let signature = parties.sign(transcript, handshake.identity.key());
+        let signature = handshake.sign(&parties, transcript).await?;
         let target = binding::SESSION_CONSENT;
         let reply = handshake.send(target, consent, Some(signature), Some(cookie)).await?;
         reply.session(GrantName::of(transcript), &parties)
@@ -331,6 +344,7 @@ pub(crate) fn hangup_request(what: Option<&str>) -> Result<Request, CallError> {
 }
 
 /// Builds the request of [`crate::Connection::join`].
+#[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn join_request(join: &Join) -> Result<Request, CallError> {
     Ok(Request::new(target(binding::SESSION_JOIN)?).body(join.to_bytes()))
 }

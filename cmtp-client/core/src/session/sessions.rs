@@ -1,19 +1,18 @@
 //! Session storage.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{fmt, fs};
 
 use cmtp_base::clock::{self, Micros};
-use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{GrantName, ScopeTexts};
 use cmtp_spec::{SECOND, Status, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::home::{Home, HomeLock};
+use crate::home::{Home, HomeLock, storage};
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::session::LoginError;
@@ -244,7 +243,7 @@ impl Sessions {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let text = serde_json::to_string(&file)? + "\n";
             let text = store.persona.seal_file(&name, text).map_err(io::Error::other)?;
-            write_whole(&path, text.as_bytes(), Existing::Replace)
+            storage::write(&path, &text)
         });
         written.map_err(|source| SessionsError::Io { path, source })
     }
@@ -273,7 +272,7 @@ impl Sessions {
         self.open().remove(node);
         let Some(store) = &self.store else { return Ok(()) };
         let path = store.path(node);
-        match fs::remove_file(&path) {
+        match storage::remove(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(SessionsError::Io { path, source: error })
             }
@@ -319,7 +318,7 @@ impl SessionStore {
 
     fn read(&self, path: &Path) -> Result<Option<Session>, SessionsError> {
         let mut text = String::new();
-        let read = fs::File::open(path).and_then(|it| it.take(FILE_MAX).read_to_string(&mut text));
+        let read = storage::open(path).and_then(|it| it.take(FILE_MAX).read_to_string(&mut text));
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(SessionsError::Io { path: path.to_owned(), source }),
@@ -338,13 +337,13 @@ impl SessionStore {
 
     fn all(&self) -> Result<Vec<(PublicKey, Session)>, SessionsError> {
         let directory = self.directory();
-        let files = match fs::read_dir(&directory) {
+        let files = match storage::list(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(source) => return Err(SessionsError::Io { path: directory, source }),
             Ok(files) => files,
         };
         let mut all = Vec::new();
-        for path in files.flatten().map(|file| file.path()) {
+        for path in files {
             // The directory also has other personas' files. A file is ours if its name matches the
             // one derived from its node.
             let Ok(Some(session)) = self.read(&path) else { continue };
@@ -429,7 +428,7 @@ mod tests {
             sessions.forget(&nodes[0]).unwrap();
             assert_eq!(sessions.all().unwrap(), [(nodes[1], session(&nodes[1]))]);
         }
-        let path = fs::read_dir(home.file(DIRECTORY)).unwrap().next().unwrap().unwrap().path();
+        let path = storage::list(home.file(DIRECTORY)).unwrap().next().unwrap().unwrap().path();
         fs::write(&path, "{}").unwrap();
         let error = Sessions::in_home(&home, persona(1)).find(&nodes[1]).unwrap_err();
         assert!(error.to_string().contains("log in again"), "{error}");

@@ -25,7 +25,7 @@ pub(super) async fn trade(
     authentication: &Arc<Authentication>,
 ) -> Option<Session> {
     let call = async |request: Result<Request, CallError>| -> Option<Answer> {
-        let request = handshake.prepare(request.ok()?).ok()?;
+        let request = handshake.prepare(request.ok()?).await.ok()?;
         ResponseReader::call(&handshake.wire, &request, authentication).await.ok()
     };
     let list: List = serde_json::from_slice(&call(list_request()).await?.body()?).ok()?;

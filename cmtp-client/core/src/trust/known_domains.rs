@@ -1,9 +1,8 @@
 //! Pinned nodes and fleets by domain name. A new owner of a domain can't replace its pin.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use cmtp_base::files::{Existing, write_whole};
@@ -11,7 +10,7 @@ use cmtp_base::text::{self, TextError, WebDid};
 use cmtp_codec::PublicKey;
 use cmtp_codec::fleet::Pin;
 
-use crate::home::Home;
+use crate::home::{Home, storage};
 
 /// The pins in the directory `known_domains` of the home directory, with one file for each `did:web`.
 #[derive(Clone, Debug)]
@@ -105,7 +104,7 @@ impl KnownDomains {
     /// If the file can't be written.
     pub fn pin(&self, did: &WebDid, pin: Pin) -> Result<Pin, KnownDomainsError> {
         let path = self.path(did);
-        let written = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        let written = storage::create_private_directory(&self.0);
         match written
             .and_then(|()| write_whole(&path, format!("{pin}\n").as_bytes(), Existing::Keep))
         {

@@ -1,15 +1,13 @@
 //! The latest key list of each known node, used to detect replaced keys.
 
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::text::{Line, LineReader};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-use crate::home::Home;
+use crate::home::{Home, storage};
 
 /// The latest key list of each node.
 ///
@@ -52,7 +50,7 @@ impl KnownKeys {
         known.push(Arc::new(keys.clone()));
         let text: String =
             known.iter().map(|list| HEXLOWER.encode(&list.to_bytes()) + "\n").collect();
-        write_whole(&self.0.file(FILE), text.as_bytes(), Existing::Replace)
+        storage::write(&self.0.file(FILE), &text)
     }
 
     /// Returns the stored lists of all nodes.
@@ -60,7 +58,7 @@ impl KnownKeys {
     /// # Errors
     /// Any I/O error. Invalid lines are skipped.
     pub fn all(&self) -> io::Result<Vec<Arc<Verified<KeyList>>>> {
-        let mut lines = match File::open(self.0.file(FILE)) {
+        let mut lines = match storage::open(&self.0.file(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             file => LineReader::new(file?, usize::MAX),
         };

@@ -1,13 +1,11 @@
 //! The last log checkpoint of each node, used to detect a split view.
 
 use std::collections::HashMap;
-use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
-use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::clock::Instant;
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, GrowthError, SignedCheckpoint, parse_log_origin,
 };
@@ -15,7 +13,7 @@ use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::limits;
 use tokio::sync::watch;
 
-use crate::home::Home;
+use crate::home::{Home, storage};
 use crate::identity::Identity;
 
 /// The last log checkpoint that one persona saw of each node.
@@ -368,7 +366,7 @@ fn save_evidence(
     let name = format!("{}-{}", node.multibase(), shown.checkpoint.untrusted().size);
     let path = store.home.file(EVIDENCE).join(name);
     create(&store.home, EVIDENCE)?;
-    write_whole(&path, format!("{known}\n{shown}").as_bytes(), Existing::Replace)
+    storage::write(&path, &format!("{known}\n{shown}"))
         .map_err(|source| KnownLogsError::Io { path: path.clone(), source })?;
     Ok(path)
 }
@@ -384,22 +382,21 @@ pub fn all_in_home(
 ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
     let directory = home.file(DIRECTORY);
     let io = |source| KnownLogsError::Io { path: directory.clone(), source };
-    let files = match fs::read_dir(&directory) {
+    let files = match storage::list(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         files => files.map_err(io)?,
     };
     let mut found = Vec::new();
     for file in files {
-        let file = file.map_err(io)?;
         // Skip another process's temporary file.
-        if file.file_name().as_encoded_bytes().starts_with(b".") {
+        if file.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b".") {
             continue;
         }
         // A file name reveals neither node nor persona, but the content names the node.
-        let Some(note) = read(&file.path())? else { continue };
+        let Some(note) = read(&file)? else { continue };
         let origin = parse_log_origin(&note.untrusted().origin);
         if origin.is_some_and(|(it, _)| it == *node) {
-            found.push((file.path(), note));
+            found.push((file, note));
         }
     }
     Ok(found)
@@ -416,20 +413,20 @@ pub fn set_aside(
     let number = parse_log_origin(origin).map_or(0, |(_, number)| number);
     create(home, EVIDENCE)?;
     let moved = home.file(EVIDENCE).join(format!("{}-known-{number}-{size}", node.multibase()));
-    fs::rename(path, &moved)
+    storage::rename(path, &moved)
         .map_err(|source| KnownLogsError::Io { path: path.to_owned(), source })?;
     Ok(moved)
 }
 
 fn read(path: &Path) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
-    let size = match fs::metadata(path) {
+    let file = storage::open(path);
+    let text = match file.and_then(|it| io::read_to_string(it.take(limits::CHECKPOINT_MAX + 1))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        metadata => metadata.map(|metadata| metadata.len()),
+        Ok(text) if text.len() as u64 > limits::CHECKPOINT_MAX => {
+            Err(io::ErrorKind::FileTooLarge.into())
+        }
+        text => text,
     };
-    let text = size.and_then(|size| match size {
-        size if size > limits::CHECKPOINT_MAX => Err(io::ErrorKind::FileTooLarge.into()),
-        _ => fs::read_to_string(path),
-    });
     let path = path.to_owned();
     let text = text.map_err(|source| KnownLogsError::Io { path: path.clone(), source })?;
     SignedCheckpoint::parse(&text)
@@ -443,13 +440,12 @@ fn write(
     note: &SignedCheckpoint,
 ) -> Result<(), KnownLogsError> {
     create(&store.home, DIRECTORY)?;
-    write_whole(&path, note.note().as_bytes(), Existing::Replace)
-        .map_err(|source| KnownLogsError::Io { path, source })
+    storage::write(&path, note.note()).map_err(|source| KnownLogsError::Io { path, source })
 }
 
 fn create(home: &Home, directory: &str) -> Result<(), KnownLogsError> {
     let path = home.file(directory);
-    fs::create_dir_all(&path).map_err(|source| KnownLogsError::Io { path, source })
+    storage::create_directory(&path).map_err(|source| KnownLogsError::Io { path, source })
 }
 
 /// An error from reading or writing [`KnownLogs`].

@@ -6,11 +6,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::PublicKey;
 
-use crate::home::Home;
+use crate::home::{Home, storage};
 
 /// The pinned peers of each node, by name.
 ///
@@ -68,7 +67,7 @@ impl KnownPeers {
         }
         let line = format!("{node} {name} {key}");
         let text = file.text.lines().chain([line.as_str()]).collect::<Vec<_>>().join("\n") + "\n";
-        write_whole(&file.path, text.as_bytes(), Existing::Replace).map_err(failed)?;
+        storage::write(&file.path, &text).map_err(failed)?;
         Ok(self.mark_used(node, name, key))
     }
 
@@ -121,7 +120,7 @@ struct PeersFile {
 
 impl PeersFile {
     fn read(path: PathBuf) -> Result<Self, TextError> {
-        let text = match text::read(&path, FILE_MAX) {
+        let text = match storage::read_text(&path, FILE_MAX) {
             Err(error) if error.is_missing() => String::new(),
             read => read?,
         };

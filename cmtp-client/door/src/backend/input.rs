@@ -86,6 +86,7 @@ impl Input {
         mut chain: InputChain,
         signer: &Identity,
     ) -> Result<(), Problem> {
+        let key = signing_key(signer).map_err(|error| Problem::unavailable(error.to_string()))?;
         let mut credit = sender.credit().await;
         let Some(parts) = credit.and_then(|_| self.parts.lock().take()) else { return Ok(()) };
         let gather = if self.kind == InputKind::Upload { UPLOAD_GATHER } else { Duration::ZERO };
@@ -96,12 +97,7 @@ impl Input {
                 () = sender.closed() => break,
             };
             let salt = || entropy::salt().map_err(|error| Problem::unavailable(error.to_string()));
-            sender.send(chain.sign(
-                signing_key(signer),
-                salt()?,
-                data,
-                is_last.then(salt).transpose()?,
-            ));
+            sender.send(chain.sign(key, salt()?, data, is_last.then(salt).transpose()?));
             if is_last {
                 break;
             }

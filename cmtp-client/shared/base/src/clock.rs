@@ -1,12 +1,28 @@
 //! The wall clock, and conversions of its unit.
 
+#[cfg(not(target_arch = "wasm32"))]
+pub use std::time::Instant;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cmtp_spec::{SECOND, limits};
+#[cfg(target_arch = "wasm32")]
+pub use web_time::Instant;
+
+/// Returns the time. Unlike `SystemTime::now`, this also works in a browser.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn system_time() -> SystemTime {
+    SystemTime::now()
+}
+
+/// Returns the time of the browser's clock.
+#[cfg(target_arch = "wasm32")]
+pub fn system_time() -> SystemTime {
+    web_time::web::SystemTimeExt::to_std(web_time::SystemTime::now())
+}
 
 /// Returns microseconds since 1970-01-01 00:00 UTC, the unit of `cmtp-spec/spec/01-conventions.md`.
 pub fn now() -> u64 {
-    Micros::since_1970(SystemTime::now()).0
+    Micros::since_1970(system_time()).0
 }
 
 /// Returns seconds since 1970.

@@ -2,8 +2,11 @@
 
 use std::cell::RefCell;
 
-use aws_lc_rs::rand;
+#[cfg(not(target_arch = "wasm32"))]
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use cmtp_codec::Salt;
+#[cfg(target_arch = "wasm32")]
+use ring::rand::{SecureRandom, SystemRandom};
 
 /// Fills `bytes` with cryptographically secure random bytes.
 ///
@@ -56,7 +59,7 @@ thread_local! {
 }
 
 fn draw(bytes: &mut [u8]) -> Result<(), NoEntropy> {
-    rand::fill(bytes).map_err(|aws_lc_rs::error::Unspecified| NoEntropy)
+    SystemRandom::new().fill(bytes).map_err(|_unspecified| NoEntropy)
 }
 
 /// Size of the buffer: enough for the salts and keys of a few requests.

@@ -28,6 +28,9 @@ pub mod program;
 #[cfg(feature = "proxy")]
 mod proxy;
 #[cfg(feature = "quic")]
+#[cfg_attr(target_arch = "wasm32", path = "runtime/browser.rs")]
+pub mod runtime;
+#[cfg(feature = "quic")]
 mod stream_type;
 pub mod text;
 #[cfg(feature = "tls")]

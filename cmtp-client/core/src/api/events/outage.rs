@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cmtp_base::runtime::Instant;
 use cmtp_spec::{Status, Step};
-use tokio::time::Instant;
 
 use crate::api::events::EventsError;
 use crate::api::state::StateError;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cmtp_base::runtime::{Instant, sleep_until};
 use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
-use tokio::time::{Instant, sleep_until};
 
 use crate::api::events::{Event, EventsError, Outage, check_source, member_fields};
 use crate::connection::Connection;

@@ -95,7 +95,7 @@ pub fn time(text: &str) -> Result<SystemTime, BadTime> {
         // `10:30:00` is also a valid duration, but means a time of day.
         let span = typed.strip_suffix(" ago").or((!typed.contains(':')).then_some(typed))?;
         let ago = period(span).ok()?;
-        Some(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH))
+        Some(crate::clock::system_time().checked_sub(ago).unwrap_or(UNIX_EPOCH))
     };
     let is_number = typed.parse::<u64>().is_ok();
     let time = absolute().or_else(relative).filter(|_| !is_number);
