@@ -3,7 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use cmtp_client::Request;
+use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::door::ApiDoor;
+use cmtp_tests::load::Caller;
 use cmtp_tests::{Home, Node, OutputExt};
 
 use super::client::Call;
@@ -32,16 +35,54 @@ fn call_takes_a_path_and_its_proof_has_the_request() {
         assert!(scene.home.cmtp(["verify", &proof]).succeeded().out().contains(line));
     }
     scene.home.cmtp(["verify", &proof, "--asked", "shop/v1/orders", "-X", "DELETE"]).succeeded();
-    let keys = [(); 2].map(|()| {
-        call(&["shop/v1/orders", "--data", "tea", "-H", "Idempotency-Key: one"]).succeeded();
-        scene.upstream.take_one().header("idempotency-key").to_owned()
-    });
-    assert_eq!(keys[0], keys[1]);
-    let dropped = call(&["0xSW:shop:v1:orders", "--data", "tea", "-H", "Idempotency-Key: one"]);
-    assert!(!dropped.status.success() && dropped.err().contains("API/PATH"), "{}", dropped.err());
     assert!(call(&["shop/v2/orders"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/users", "--data", "x"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/../admin"]).exited(2).err().contains(".. segment"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_of_a_target_drops_a_header() {
+    // [HTP-20] [HTP-21] [HTP-41]
+    let scene = Scene::new(SHOP);
+    let connection = Caller::new(&scene.node).connect().await;
+    let token = scene.node.grant(&scene.home.did, &["--write", "shop/**"]);
+    let keys = ["shop/orders", "0xSW:shop:orders"].map(|target| {
+        let url = scene.node.url(target);
+        let call = ["call", &url, "--token", &token, "-d", "tea", "-H", "Idempotency-Key: one"];
+        scene.home.cmtp(call).succeeded();
+        scene.upstream.take_one().header("idempotency-key").to_owned()
+    });
+    assert!(keys[0] == keys[1] && keys[0].len() == 36, "{keys:?}");
+
+    // The libraries send each header as a field of the same name.
+    let send = async |names: &[&str]| {
+        let fields = names.iter().map(|name| Field::new(name, "localhost").unwrap());
+        let request = Request::new(Fqmn::parse("0xSW:shop:orders").unwrap()).body("tea");
+        connection.call(fields.fold(request, Request::field)).await.unwrap()
+    };
+    for name in [
+        "idempotency-key",
+        "host",
+        "content-digest",
+        "signature",
+        "signature-agent",
+        "signature-input",
+    ] {
+        let mut values = Vec::new();
+        for field in [name, &format!("http-{name}")] {
+            assert!(send(&[field]).await.is_success(), "{field}");
+            values.push(scene.upstream.take_one().header(name).to_owned());
+        }
+        assert!(values[0] == values[1] && !values[0].is_empty(), "{name}: {values:?}");
+    }
+    for (names, cause) in [
+        (&["idempotency-key", "http-idempotency-key"][..], "duplicate idempotency-key"),
+        // [FLD-8]
+        (&["subject"], "subject"),
+    ] {
+        let answer = send(names).await;
+        assert!(answer.status().0 == 400 && answer.detail().unwrap().contains(cause), "{answer:?}");
+    }
 }
 
 #[test]
@@ -55,9 +96,11 @@ fn a_write_with_an_idempotency_key_needs_an_identity() {
     assert!(scene.rejects(&door, &keyed("POST /orders"), 400).text().contains("cmtp id new"));
     scene.passes(&door, &keyed("GET /orders"));
     scene.passes(&door, &Call::new("POST /orders"));
-    let url = scene.node.url("shop/orders");
-    let called = home.cmtp(["call", &url, "--login", "-d", "tea", "-H", "Idempotency-Key: one"]);
-    assert!(called.exited(2).err().contains("Idempotency-Key"));
+    for target in ["shop/orders", "0xSW:shop:orders"] {
+        let url = scene.node.url(target);
+        let call = ["call", &url, "--login", "-d", "tea", "-H", "Idempotency-Key: one"];
+        assert!(home.cmtp(call).exited(2).err().contains("Idempotency-Key"));
+    }
 }
 
 #[test]

@@ -180,10 +180,9 @@ impl Request {
         node_now: u64,
     ) -> Result<Draft, PrepareError> {
         // [HTP-21] The API gets a key that depends on the caller's.
-        if identity.is_temporary
-            && self.target.is_write()
-            && self.fields.iter().any(|it| it.name.is("http-idempotency-key"))
-        {
+        let is_key =
+            |it: &Field| it.name.is("http-idempotency-key") || it.name.is("idempotency-key");
+        if identity.is_temporary && self.target.is_write() && self.fields.iter().any(is_key) {
             return Err(PrepareError::TemporaryKey);
         }
         let mut salts = Salts::of(&self, identity);

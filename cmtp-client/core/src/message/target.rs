@@ -86,7 +86,7 @@ impl CallTarget {
 
     /// Returns the field that carries a user's header to this target.
     pub fn header(&self, field: Field) -> Field {
-        // [HTP-20] Under its own name, the node would drop this header, and a retry would run a write again.
+        // [HTP-20] Under its own name, an earlier node would drop this header, and a retry would run a write again.
         if self.is_api
             && field.name.is("idempotency-key")
             && let Ok(name) = Name::new("http-idempotency-key")

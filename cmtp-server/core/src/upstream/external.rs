@@ -1,7 +1,7 @@
 //! The search for tokens in a request to another party's API, which the pipeline makes before it
 //! journals the request.
 
-use cmtp_codec::http::{header_name, with_hyphens};
+use cmtp_codec::http::with_hyphens;
 use cmtp_codec::{Field, Layer};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, binding};
@@ -9,6 +9,7 @@ use hyper::header::COOKIE;
 
 use crate::access::issuers::Issuers;
 use crate::upstream::fields::bad;
+use crate::upstream::headers::api_header;
 
 /// [HTP-47] Rejects a token in the part of a request that the provider would get and the journal would store.
 pub fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
@@ -20,7 +21,7 @@ pub fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> 
 
 /// Returns whether a request has a token in its URL, or in a stored header whose name passes `is_searched`.
 pub(crate) fn has_token(origin: &Layer, issuers: &Issuers, is_searched: fn(&str) -> bool) -> bool {
-    let is_wanted = |field: &&Field| match header_name(field) {
+    let is_wanted = |field: &&Field| match api_header(field) {
         Some(name) => is_searched(name),
         None => [binding::HTTP_PATH, binding::HTTP_QUERY].contains(&field.name.as_str()),
     };

@@ -189,7 +189,7 @@ impl HeaderFilter {
                 !is_own(field) && !is_reserved(name) && self.passes(name, &REQUEST_HEADERS);
             return Ok(passes.then_some(name));
         }
-        let header = header_name(field).filter(|header| *header != "content-length");
+        let header = api_header(field).filter(|header| *header != "content-length");
         // [HTP-20] A node MUST reject any other field that begins with `http-`.
         if header.is_none() && name.starts_with("http-") && !ORIGIN_FIELDS.contains(&name) {
             return Err(bad(format!("unknown field {name}; send such a header as http-{name}")));
@@ -238,6 +238,15 @@ impl HeaderFilter {
             }
         }
     }
+}
+
+/// [HTP-20] Returns the header that a field of a request to an API carries.
+///
+/// A client that has only a target cannot know that it leads to an API, and so adds no `http-` to a name.
+pub fn api_header(field: &Field) -> Option<&str> {
+    let name = field.name.as_str();
+    let lacks_prefix = || ["host", "idempotency-key"].contains(&name) || is_signature(name);
+    header_name(field).or_else(|| lacks_prefix().then_some(name))
 }
 
 /// Returns whether `field` is one of CMTP's own, and so no header.

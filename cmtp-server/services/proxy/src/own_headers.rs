@@ -1,13 +1,13 @@
 //! The headers that the node adds to a request: the caller's identity, the signature and the service's credentials.
 
 use bytes::Bytes;
-use cmtp_codec::http::{header_name, with_hyphens};
+use cmtp_codec::http::with_hyphens;
 use cmtp_codec::{Digest, Field, Layer};
 use cmtp_server_core::service::Call;
 use cmtp_server_core::upstream::api::IDEMPOTENCY_KEY;
 use cmtp_server_core::upstream::caller::CallerHeaders;
 use cmtp_server_core::upstream::external::is_internal;
-use cmtp_server_core::upstream::headers::{ValueBuffer, replaced_field};
+use cmtp_server_core::upstream::headers::{ValueBuffer, api_header, replaced_field};
 use cmtp_server_store::clock;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, http_headers};
@@ -31,7 +31,7 @@ impl HttpService {
             self.credentials.iter().any(|(own, _)| is_alike(own))
                 || is_external && is_internal(name)
         };
-        replaced_field(origin.fields().filter_map(header_name).filter(is_replaced))
+        replaced_field(origin.fields().filter_map(api_header).filter(is_replaced))
     }
 
     /// Adds the caller's identity, the signature and the service's credentials.

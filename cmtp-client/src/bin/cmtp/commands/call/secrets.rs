@@ -19,7 +19,7 @@ impl Routes {
         // A route may list any name, but these are never credentials.
         let is_candidate = |name: &str| !["accept", "content-type"].contains(&name);
         [Opcode::S, Opcode::SW, Opcode::R].contains(&target.opcode())
-            && (fields.iter().filter_map(header_name).any(is_candidate) || has_bare_key(fields))
+            && fields.iter().filter_map(header_name).any(is_candidate)
     }
 
     pub(super) fn request() -> anyhow::Result<Request> {
@@ -41,14 +41,6 @@ impl Routes {
         fields: &[Field],
     ) -> anyhow::Result<Request> {
         let route = self.routes.iter().find(|route| covers(route, target));
-        // [HTP-20] The node would drop the field, and the API would run a retry again.
-        ensure!(
-            !(target.is_write()
-                && has_bare_key(fields)
-                && route.is_some_and(|it| it.api.is_some())),
-            "nothing was sent, because the API would not get the Idempotency-Key; write the target as \
-             API/PATH, such as shop/orders/create"
-        );
         // [NAT-3]
         let route = route.filter(|it| it.takes_secrets());
         if let Some(name) = first_secret(fields).filter(|_| route.is_none()) {
@@ -67,11 +59,6 @@ impl Routes {
         }
         Ok(if secrets.is_empty() { request } else { request.secrets(secrets) })
     }
-}
-
-/// Returns whether `fields` have an idempotency key under the name that carries no header.
-fn has_bare_key(fields: &[Field]) -> bool {
-    fields.iter().any(|field| field.name.is("idempotency-key"))
 }
 
 fn covers(route: &RouteDescription, target: &Fqmn) -> bool {
