@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -94,11 +95,14 @@ func (s *shop) watch(request micro.Request, call cmtp.Caller) {
 	}
 	go func() {
 		defer events.Unsubscribe()
-		for chunk := []byte("the watch is ready"); s.send(request, chunk); {
+		chunk := []byte("the watch is ready")
+		for count := 1; s.send(request, chunk); count++ {
 			// The node cuts a stream that is silent for 30 seconds, so end it before that.
 			event, err := events.NextMsg(25 * time.Second)
 			if err != nil {
-				s.nats.Publish(request.Reply(), nil)
+				end := nats.NewMsg(request.Reply())
+				end.Header.Set("cmtp-chunks", strconv.Itoa(count))
+				s.nats.PublishMsg(end)
 				return
 			}
 			chunk = event.Data

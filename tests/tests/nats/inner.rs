@@ -325,7 +325,7 @@ async fn no_child_outlives_its_parent() {
         let reserve = system.stock.next().await;
         order.reply("early").await;
         if target.ends_with("watch") {
-            order.reply("").await;
+            order.reply_with(&[("cmtp-chunks", "1")], "").await;
         }
         order.until_ended("stock.count").await;
         assert_eq!(code(&read.await.unwrap()), Some("503"));

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
 
-use self::Step::{Accepted, Data, End, Fail, Length};
+use self::Step::{Accepted, BareEnd, Data, End, Fail, Length};
 use super::{CONFIG, Public};
 use crate::api::client::Call;
 
@@ -37,8 +37,10 @@ enum Step {
     /// A chunk with a `Content-Length`.
     Length(&'static str, usize),
     Fail(&'static str),
-    /// The end, with the request's headers as nats-py sends it.
-    End,
+    /// The end, with this number of chunks beside the request's headers.
+    End(usize),
+    /// An empty message with the request's headers, as nats-py sends it.
+    BareEnd,
 }
 
 /// A node with a caller over QUIC, and a NATS client.
@@ -142,7 +144,12 @@ impl Shop {
                     headers.insert("Nats-Service-Error", "out of paper");
                     "not a chunk"
                 }
-                End => {
+                End(count) => {
+                    headers = request.headers.clone().unwrap();
+                    headers.insert("Cmtp-Chunks", count.to_string());
+                    ""
+                }
+                BareEnd => {
                     headers = request.headers.clone().unwrap();
                     ""
                 }
@@ -176,7 +183,7 @@ impl Shop {
     async fn assert_others_are_served(&self) {
         let plain = self.scripted("shop.plain.other", read("shop:plain:other"), &[Data("x")]).await;
         assert_eq!(plain.body().unwrap(), "x");
-        let steps = [Accepted("x"), Accepted("y"), End];
+        let steps = [Accepted("x"), Accepted("y"), End(2)];
         let stream = self.scripted("shop.read.other", read("shop:read:other"), &steps).await;
         assert_eq!(summary(&stream), "200 complete xy");
     }
@@ -225,36 +232,48 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
     let server = NatsServer::start();
     let shop = &Shop::start(&server).await;
     // The API, the service's messages, and the results of a read, a streamed write and a collected write.
-    let table: [(&str, &[Step], [&str; 3]); 10] = [
+    let table: [(&str, &[Step], [&str; 3]); 13] = [
         (
             "shop",
-            &[Data("a"), Accepted("b"), End],
+            &[Data("a"), Accepted("b"), End(2)],
             ["200 complete ab", "200 complete ab", "200 ab"],
         ),
-        ("shop", &[End], ["200 complete", "200 complete", "200"]),
+        ("shop", &[BareEnd], ["200 complete", "200 complete", "200"]),
+        // [NAT-67] The count is missing, or a chunk is.
+        ("shop", &[Accepted("a"), BareEnd], ["502 cut a", "502 cut unknown a", "502 unknown"]),
+        ("shop", &[Data("a"), End(2)], ["502 cut a", "502 cut unknown a", "502 unknown"]),
+        ("shop", &[End(1)], ["502", "502 unknown", "502 unknown"]),
         (
             "shop",
-            &[Length("a", 2), Data("b"), End],
+            &[Length("a", 2), Data("b"), End(2)],
             ["200 complete ab", "200 complete ab", "200 ab"],
         ),
         (
             "shop",
-            &[Length("a", 3), Data("b"), End],
+            &[Length("a", 3), Data("b"), End(2)],
             ["502 cut ab", "502 cut unknown ab", "502 unknown"],
         ),
         (
             "shop",
-            &[Length("a", 2), Data("bc"), End],
+            &[Length("a", 2), Data("bc"), End(2)],
             ["502 cut a", "502 cut unknown a", "502 unknown"],
         ),
         ("shop", &[Fail("409")], ["409 not a chunk"; 3]),
-        ("shop", &[Data("a"), Fail("409"), End], ["409 cut a", "409 cut unknown a", "409 unknown"]),
         (
             "shop",
-            &[Data("a"), Data(ACKNOWLEDGEMENT), End],
+            &[Data("a"), Fail("409"), BareEnd],
+            ["409 cut a", "409 cut unknown a", "409 unknown"],
+        ),
+        (
+            "shop",
+            &[Data("a"), Data(ACKNOWLEDGEMENT), End(2)],
             ["502 cut a", "502 cut unknown a", "502 unknown"],
         ),
-        ("shop", &[Data(ACKNOWLEDGEMENT), Data("a"), End], ["502", "502 unknown", "502 unknown"]),
+        (
+            "shop",
+            &[Data(ACKNOWLEDGEMENT), Data("a"), End(2)],
+            ["502", "502 unknown", "502 unknown"],
+        ),
         ("brief", &[Data("a")], ["504 cut a", "502 cut unknown a", "504 unknown"]),
     ];
     let forms = [
@@ -281,7 +300,7 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
 
     // [IDM-11]
     let request = shop.connection.prepare(streamed_write("shop:write:again")).unwrap();
-    let serve = async |request: Message| shop.send(&request, &[Data("a"), End]).await;
+    let serve = async |request: Message| shop.send(&request, &[Data("a"), End(1)]).await;
     let (first, ()) =
         shop.exchange("shop.write.again", shop.connection.send(&request), serve).await;
     assert_eq!(summary(&first.unwrap()), "200 complete a");
@@ -301,13 +320,13 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
     let table: [(&str, &[Step], Option<&str>); 5] = [
         (
             "*/*",
-            &[Data("a\nb"), Accepted(ACKNOWLEDGEMENT), End],
+            &[Data("a\nb"), Accepted(ACKNOWLEDGEMENT), End(2)],
             Some("a\nb{\"stream\":\"A\",\"seq\":1}"),
         ),
-        (events, &[Length("a\nb", 4), Data("c"), End], Some("data: a\ndata: b\n\ndata: c\n\n")),
+        (events, &[Length("a\nb", 4), Data("c"), End(2)], Some("data: a\ndata: b\n\ndata: c\n\n")),
         ("*/*", &[Data("a"), Fail("409")], None),
         ("*/*", &[Length("a", 1), Fail("409")], None),
-        ("*/*", &[Length("a", 2), End], None),
+        ("*/*", &[Length("a", 2), End(1)], None),
     ];
     for (accept, steps, expected) in table {
         for (line, subject) in [("GET /read/a", "shop.read.a"), ("POST /write/a", "shop.write.a")] {
@@ -326,12 +345,43 @@ async fn a_stream_is_complete_only_if_its_end_arrives_without_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_order_of_the_messages_of_two_instances_is_a_complete_mixture() {
+    // [NAT-67] Neither instance uses flow control, states a length or is in a queue group.
+    let server = NatsServer::start();
+    let shop = Shop::start(&server).await;
+    let first = [Data("a"), Data("b"), End(2)];
+    let mut cuts = 0;
+    for (second, body) in [
+        (&[Data("x"), Data("y"), End(2)][..], " xy"),
+        (&[Data("x"), End(1)], " x"),
+        (&[BareEnd], ""),
+    ] {
+        let length = first.len() + second.len();
+        // A set bit is a message of the first instance.
+        for order in (0..1_u32 << length).filter(|it| it.count_ones() as usize == first.len()) {
+            let mut instances = [second.iter(), first.iter()];
+            let next = |at| *instances[(order >> at & 1) as usize].next().unwrap();
+            let steps = Vec::from_iter((0..length).map(next));
+            let subject = format!("shop.read.n{length}-{order}");
+            let answer = shop.scripted(&subject, read(&subject.replace('.', ":")), &steps).await;
+            let found = summary(&answer);
+            let is_cut = found.starts_with("502 cut");
+            let is_whole = found == "200 complete ab" || found == format!("200 complete{body}");
+            assert!(is_cut || is_whole, "{subject}: {found}");
+            cuts += usize::from(is_cut);
+        }
+    }
+    assert!(cuts >= 20, "{cuts}");
+    assert_has(&shop.public.log(), &["cmtp-chunks", "queue group"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_streams_the_first_reply_counts_and_a_second_is_a_warning() {
     // [NAT-61]
     let server = NatsServer::start();
     let shop = Shop::start(&server).await;
     let table: [(&str, &[Step], &str); 5] = [
-        ("ended", &[Data("a"), End], "200 a"),
+        ("ended", &[Data("a"), BareEnd], "200 a"),
         ("short", &[Length("a", 2)], "502"),
         ("empty", &[Length("", 2)], "200"),
         ("longer", &[Length("ab", 1)], "200 ab"),
@@ -364,7 +414,7 @@ async fn without_streams_the_first_reply_counts_and_a_second_is_a_warning() {
     other.publish_with_reply(request.reply.unwrap(), "_INBOX.other.1", "b".into()).await.unwrap();
     other.flush().await.unwrap();
     assert!(finish(stream, |_| ()).await.cut_because().unwrap().contains("two instances"));
-    shop.scripted("shop.read.ends", read("shop:read:ends"), &[Data("a"), End, End]).await;
+    shop.scripted("shop.read.ends", read("shop:read:ends"), &[Data("a"), End(1), End(1)]).await;
     until("the status", async || status().contains("shop.read.ends")).await;
 }
 
@@ -381,14 +431,14 @@ async fn the_node_answers_a_chunk_only_on_the_inbox_of_a_service() {
         let reply = request.reply.clone().unwrap();
         let chunk = || shop.client.publish_with_reply(reply.clone(), subject.clone(), "b".into());
         chunk().await.unwrap();
-        shop.send(&request, &[End]).await;
+        shop.send(&request, &[End(2)]).await;
         assert!(!finish(stream, |_| ()).await.is_cut());
         // [NAT-65]
         chunk().await.unwrap();
         assert!(!shop.is_accepted(&reply, "c".into()).await);
     }
     assert!(orders.next().now_or_never().is_none());
-    shop.send(&other_request, &[Accepted("e"), End]).await;
+    shop.send(&other_request, &[Accepted("e"), End(2)]).await;
     assert!(finish(other, |_| ()).await.is_success());
 }
 
@@ -406,7 +456,7 @@ async fn flow_control_delivers_a_large_reply_and_many_messages_in_bounded_memory
                 let chunk = vec![byte_at(number * length); length];
                 assert!(shop.is_accepted(request.reply.as_ref().unwrap(), chunk.into()).await);
             }
-            shop.send(&request, &[End]).await;
+            shop.send(&request, &[End(count)]).await;
         };
         let is_in_order = move |start: usize, bytes: &[u8]| {
             bytes.iter().enumerate().all(|(at, byte)| *byte == byte_at(start + at))
@@ -491,7 +541,7 @@ async fn a_stream_is_cut_if_its_connection_may_have_lost_a_message() {
         }
         shop.send(&request, &[Data("b")]).await;
     }
-    shop.send(&request, &[End]).await;
+    shop.send(&request, &[End(71)]).await;
     round_trip(&shop.client).await;
     shop.public.scene.node.signal("CONT");
     let mut received = 0;
@@ -506,7 +556,7 @@ async fn a_stream_is_cut_if_its_connection_may_have_lost_a_message() {
     for (stream, request, is_write) in
         [(reading, read_request, false), (writing, write_request, true)]
     {
-        shop.send(&request, &[Data("c"), End]).await;
+        shop.send(&request, &[Data("c"), End(2)]).await;
         let ending = finish(stream, |bytes| assert!(bytes.is_empty())).await;
         assert!(ending.cut_because().unwrap().contains("connection was lost"), "{ending:?}");
         assert_eq!(ending.is_outcome_unknown(), is_write);
@@ -525,7 +575,7 @@ async fn a_service_that_may_reply_only_once_is_cut_at_the_timeout() {
     let mut shop = Shop::start(&server).await;
     let options = async_nats::ConnectOptions::with_user_and_password("once".into(), "pw".into());
     shop.client = options.custom_inbox_prefix("_INBOX.once").connect(&server.url).await.unwrap();
-    let steps = [Data("a"), Data("b"), End];
+    let steps = [Data("a"), Data("b"), End(2)];
     shop.assert_stalls("brief.read.a", read, &steps, "504 cut a").await;
     assert_has(&shop.public.log(), &["a stream on brief.read.a was cut", "allow_responses"]);
 }

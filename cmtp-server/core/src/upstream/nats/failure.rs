@@ -35,6 +35,8 @@ pub(super) enum RequestFailure {
     AcknowledgedStream,
     /// A stream has a message after its end, or chunks from two clients.
     Mixed,
+    /// The end of a stream does not state the number of chunks that have arrived.
+    Miscounted,
 }
 
 impl RequestFailure {
@@ -88,6 +90,11 @@ impl RequestFailure {
             Self::Mixed => end(
                 CallEnd::Unusable,
                 "the stream has a message after its end, or messages from two instances of the service",
+            ),
+            Self::Miscounted => end(
+                CallEnd::Unusable,
+                "the header cmtp-chunks of the stream's end is not the number of chunks that arrived: the \
+                 service does not set it, a chunk was lost, or two instances of the service have replied",
             ),
         }
     }

@@ -187,7 +187,7 @@ impl Replies {
                 return None;
             }
             if let Err(failure) = inflow.push(&message, acknowledgement.take().is_some()) {
-                if failure == RequestFailure::Mixed {
+                if matches!(failure, RequestFailure::Mixed | RequestFailure::Miscounted) {
                     self.warn_of_dropped_reply(slot);
                 }
                 slot.fail(failure);
@@ -251,8 +251,8 @@ impl Replies {
         let Some(Published { subject, route, .. }) = &slot.answered else { return };
         let text = format!(
             "a request on {subject} has further replies, so its response may be wrong: the service \
-             replies in chunks (list the path under `streams` of an API, and send one empty message, at \
-             the end), or its instances are not in a queue group"
+             replies in chunks (list the path under `streams` of an API, and end with one empty message \
+             that has their number in cmtp-chunks), or its instances are not in a queue group"
         );
         self.metrics.troubles.warn(TroubleKind::DroppedReply, &route.name, text);
     }

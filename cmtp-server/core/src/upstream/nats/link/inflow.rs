@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use async_nats::{HeaderMap, Message, Subject};
 use bytes::Bytes;
 use cmtp_server_store::share::pool::Portion;
+use cmtp_spec::binding;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -42,7 +43,9 @@ pub(in crate::upstream::nats) struct Inflow {
     connects: u64,
     pub(in crate::upstream::nats) has_ended: bool,
     pub(in crate::upstream::nats) has_error: bool,
-    /// The reply subject of the first chunk with flow control. Another instance has another inbox.
+    /// The number of chunks that have arrived.
+    count: u64,
+    /// The reply subject of the first chunk with flow control. It reveals another instance before the end.
     first_reply: Option<Subject>,
 }
 
@@ -79,6 +82,7 @@ impl StreamRequest {
             connects: connects_of(sender),
             has_ended: false,
             has_error: false,
+            count: 0,
             first_reply: None,
         };
         (inflow, receiver)
@@ -120,6 +124,10 @@ impl Inflow {
         let mut room = None;
         let mut payload = Bytes::new();
         if is_empty || error.is_some() {
+            // [NAT-67] An instance's chunks precede its end, so those of any other instance are a surplus.
+            if error.is_none() && stated_count(message) != Some(self.count) {
+                return Err(RequestFailure::Miscounted);
+            }
             self.has_ended = true;
             self.has_error = error.is_some();
         } else {
@@ -133,6 +141,7 @@ impl Inflow {
             }
             // The payload shares the client's read buffer, which is not charged.
             payload = Bytes::copy_from_slice(&message.payload);
+            self.count += 1;
         }
         let answer = Answer::new(&self.sender, message.reply.clone());
         // The reader may just have left.
@@ -169,6 +178,17 @@ impl Drop for Answer {
         let publishing = sender.client.publish_with_headers(reply, headers, Bytes::new());
         // If the client's queue is full, the service's own timeout ends its wait.
         let _published = unconstrained(publishing).now_or_never();
+    }
+}
+
+/// Returns the number of chunks that an end states. Without the header, that is none.
+fn stated_count(end: &Message) -> Option<u64> {
+    let mut headers = end.headers.iter().flat_map(HeaderMap::iter);
+    let is_count = |name: &str| name.eq_ignore_ascii_case(binding::CHUNKS_HEADER);
+    match headers.find(|(name, _)| is_count(name.as_ref())).map(|(_, values)| &values[..]) {
+        None => Some(0),
+        Some([count]) => count.as_str().trim().parse().ok(),
+        Some(_) => None,
     }
 }
 
