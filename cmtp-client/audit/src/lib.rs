@@ -69,7 +69,7 @@ use crate::order::WriteChecker;
 pub use crate::report::{AuditReport, Caveat};
 use crate::report::{Context, Listed};
 pub use crate::rows::{Filter, Row, TeamChange, request_user, rows, search_rows};
-pub use crate::text::record_links;
+pub use crate::text::{record_links, shown_dispatch_hash};
 pub use crate::verdict::{AuditVerdict, ReportCheck};
 use crate::workers::{Batch, Workers};
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use cmtp_base::text::spellings;
-use cmtp_codec::Link;
 use cmtp_codec::journal::{MaskedDigest, Record, read_shown};
+use cmtp_codec::{Digest, Link};
+use cmtp_spec::FieldIndex;
 use cmtp_view::{Extent, MaskDepth, Masker, SearchBudget, SearchGap, TextSearch, mask_secrets};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
@@ -235,6 +236,15 @@ impl OpenMessage {
 /// Returns the layers of the record at `index` with the texts of masked parts, or none if it is unreadable.
 pub fn record_links(index: u64, record: &Record) -> Vec<Link> {
     stored_links(index, record).unwrap_or_default()
+}
+
+/// [INR-34] Returns the hash by which inner calls name a call to an API, from its [`record_links`].
+///
+/// Masked parts have other hashes there, so this relies on the node's field `head`. It is for a node's own journal.
+pub fn shown_dispatch_hash(links: &[Link]) -> Option<Digest> {
+    let (number, link) = (0..).zip(links).find(|(_, link)| link.http_subject().is_some())?;
+    let layer = link.layer()?;
+    Some(layer.core(number, layer.digest(FieldIndex::HEAD)?).hash())
 }
 
 /// [WHD-11] Returns the layers for a summary, which decodes no body.

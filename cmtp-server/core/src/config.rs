@@ -474,6 +474,7 @@ impl Config {
         self.check_https()?;
         self.check_limit_rules()?;
         self.check_nats_prefixes()?;
+        self.check_no_inbox()?;
         calls::check(self)?;
         if self.fleet.is_some() && self.archive.is_none() {
             return Err(ConfigError::FleetArchive);

@@ -4,8 +4,7 @@ use cmtp_codec::http::{ApiName, ApiPath, path_is_within};
 use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of};
-use super::nats_route::nats_prefixes;
-use super::route::{RouteEntry, nats_subject};
+use super::route::RouteEntry;
 use super::{Config, ConfigError, Destination, HttpRouteError, NatsRoute, RouteConfig};
 
 /// A path of an API that a service may call, with all paths below it.
@@ -72,18 +71,6 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             return Err(ConfigError::Http { target: route.target.to_string(), error });
         }
     }
-    // [NAT-60] A service could name such a subject for the node's answer.
-    let is_inbox = |route: &&RouteConfig| {
-        let prefixes = nats_prefixes(route).iter().map(|it| it.subject.as_str());
-        prefixes.chain(nats_subject(route)).any(|it| it.starts_with('_'))
-    };
-    let mut apis = config.routes.iter().filter_map(api_of);
-    if apis.any(|api| !api.calls.is_empty() || !api.streams.is_empty())
-        && let Some(route) = config.routes.iter().find(is_inbox)
-    {
-        let error = HttpRouteError::ApiKey { key: "to", expected: NO_INBOX };
-        return Err(ConfigError::Http { target: route.target.to_string(), error });
-    }
     Ok(())
 }
 
@@ -108,7 +95,7 @@ fn fault(config: &Config, route: &RouteConfig, api: &ApiSettings) -> Option<&'st
             Some(child) if api_of(child).is_some_and(|it| it.checks_credentials) => {
                 "an item names an API with auth = \"api\", whose credentials the node does not have"
             }
-            Some(child) if config.routes.iter().any(|other| contains(other, child)) => {
+            Some(child) if config.is_within_other_api(child) => {
                 "an item names an API whose subjects lie within the prefix of another API, as shop.stock \
                  lies within shop; give each a prefix of its own"
             }
@@ -117,16 +104,6 @@ fn fault(config: &Config, route: &RouteConfig, api: &ApiSettings) -> Option<&'st
     })
 }
 
-/// Returns whether `outer` is another API, and has a prefix that includes one of `inner`.
-fn contains<'a>(outer: &'a RouteConfig, inner: &'a RouteConfig) -> bool {
-    let includes = |outer: &str, inner: &str| format!("{inner}.").starts_with(&format!("{outer}."));
-    let subjects =
-        |route: &'a RouteConfig| nats_prefixes(route).iter().map(|it| it.subject.as_str());
-    outer.api() != inner.api()
-        && subjects(outer).any(|wide| subjects(inner).any(|it| includes(wide, it)))
-}
-
-const NO_INBOX: &str = "no subject may begin with _ while a route has `calls` or `streams`";
 const EXPECTED_PATHS: &str = "expected an API and a path, such as \"stock/reserve\", or \"stock\" for the whole \
     API, with only letters, digits, - and _ between the slashes";
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cmtp_codec::http::{ApiName, is_reserved, path_is_within};
 use cmtp_spec::{binding, headers};
 
-use super::api::ApiSettings;
+use super::api::{ApiSettings, api_of};
 use super::http_route::{NO_EFFECT, WRITES, refusals_have_no_effect};
 use super::route::{RouteEntry, nats_subject};
 use super::upstream::To;
@@ -170,6 +170,29 @@ impl Config {
         self.routes.iter().flat_map(NamedSubjects::all_of).filter(is_narrower).collect()
     }
 
+    /// [INR-10] Returns whether a prefix of another API includes one of `inner`.
+    pub(super) fn is_within_other_api(&self, inner: &RouteConfig) -> bool {
+        let others = self.routes.iter().filter(|it| it.api() != inner.api());
+        let mut prefixes = others.flat_map(NamedSubjects::all_of).filter(|it| it.is_prefix);
+        prefixes.any(|wide| nats_prefixes(inner).iter().any(|it| wide.has(&it.subject)))
+    }
+
+    /// [NAT-60] Rejects a subject that a service could name for the node's answer.
+    pub(super) fn check_no_inbox(&self) -> Result<(), ConfigError> {
+        let is_inbox = |route: &&RouteConfig| {
+            NamedSubjects::all_of(route).iter().any(|it| it.subject.starts_with('_'))
+        };
+        let mut apis = self.routes.iter().filter_map(api_of);
+        if apis.any(|api| !api.calls.is_empty() || !api.streams.is_empty())
+            && let Some(route) = self.routes.iter().find(is_inbox)
+        {
+            let expected = "no subject may begin with _ while a route has `calls` or `streams`";
+            let error = HttpRouteError::ApiKey { key: "to", expected };
+            return Err(ConfigError::Http { target: route.target.to_string(), error });
+        }
+        Ok(())
+    }
+
     /// [NAT-30] Rejects an API through which callers could publish to the node's own subjects.
     pub(super) fn check_nats_prefixes(&self) -> Result<(), ConfigError> {
         let inbox = match &self.bus {
@@ -281,7 +304,6 @@ fn check_api(entry: &RouteEntry, prefix: Option<&str>) -> Result<(), HttpRouteEr
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
-    use crate::config::api_of;
 
     #[test]
     fn a_route_survives_serialization() {

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_client_audit::search::UserCredentials;
+use cmtp_client_audit::shown_dispatch_hash;
+use cmtp_codec::Digest;
 use cmtp_codec::display::{PrintableJson, printable};
 use cmtp_codec::http::ConsoleRequest;
 use cmtp_codec::inner_calls::{EndedCall, Joiner, Parents, outer_api};
 use cmtp_codec::journal::{Degree, MaskedDigest};
-use cmtp_codec::{Digest, Link};
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_server_node::replica::is_importing;
 use cmtp_server_store::journal::{
     JournalEntry, JournalFault, JournalFaultKind, Layers, Scope, inspect,
 };
 use cmtp_server_store::node_keys::NodeKeys;
-use cmtp_spec::{EntryType, FieldIndex};
+use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
 use crate::erasure::Erasure;
@@ -278,7 +279,12 @@ impl<'a> Plan<'a> {
         };
         let seal = entry.entry.seal;
         let selected = || Selected { entry: entry.index, seal, target: exchange.target.clone() };
-        self.messages.extend(joiner.erase(call, is_erased, || dispatch_hash(links), selected));
+        self.messages.extend(joiner.erase(
+            call,
+            is_erased,
+            || shown_dispatch_hash(links),
+            selected,
+        ));
     }
 
     /// Returns whether the message at `entry` mentions the subject, and lists it if that is unknown.
@@ -508,13 +514,6 @@ impl<'a> Plan<'a> {
             Owner::Other
         }
     }
-}
-
-/// Returns the hash of an API's dispatch layer. It relies on `head`, because the earlier layers have masked texts.
-fn dispatch_hash(links: &[Link]) -> Option<Digest> {
-    let (number, link) = (0..).zip(links).find(|(_, link)| link.http_subject().is_some())?;
-    let layer = link.layer()?;
-    Some(layer.core(number, layer.digest(FieldIndex::HEAD)?).hash())
 }
 
 fn by_target(messages: &[Selected]) -> BTreeMap<&str, usize> {

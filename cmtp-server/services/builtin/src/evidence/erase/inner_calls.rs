@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::ops::Range;
 
-use cmtp_codec::inner_calls::{Children, Parents, dispatch_hash, is_interrupted};
-use cmtp_codec::journal::{Record, read_links};
+use cmtp_client_audit::{record_links, shown_dispatch_hash};
+use cmtp_codec::inner_calls::{Children, Parents, is_interrupted};
 use cmtp_codec::{Digest, Entry, Link};
 use cmtp_server_store::journal::{FoundMessage, Journal};
 use cmtp_spec::{Opcode, SECOND, binding};
@@ -31,13 +31,13 @@ pub(super) fn find<'a>(
     let mut parents = HashMap::<Digest, u64>::new();
     let mut spans = Vec::new();
     journal.each_piece(&Vec::from_iter(candidates.keys().copied()), |first, record| {
-        let links = links_of(first, &record);
+        let links = record_links(first, &record);
         let on_nats = |link: &&Link| {
             link.http_subject().is_some()
                 && link.layer().is_some_and(|it| it.literal(binding::NATS_SUBJECT).is_some())
         };
         let Some(dispatch) = links.iter().find(on_nats) else { return };
-        parents.extend(dispatch_hash(&links).map(|hash| (hash, first)));
+        parents.extend(shown_dispatch_hash(&links).map(|hash| (hash, first)));
         spans.extend(candidates.get(&first).map(|it| (dispatch.time(), it.earliest..it.last)));
     })?;
     let follower = journal.follow();
@@ -54,7 +54,7 @@ pub(super) fn find<'a>(
             entries.extend(may_call_api(&entry).then_some(index));
         })?;
         journal.each_piece(&entries, |index, record| {
-            let named = (record.begin == index).then(|| Parents::of(&links_of(index, &record)));
+            let named = (record.begin == index).then(|| Parents::of(&record_links(index, &record)));
             let Some(Some(Ok(Parents(named)))) = named else { return };
             for parent in named.iter().filter_map(|it| parents.get(&it.dispatch)) {
                 descendants.entry(*parent).or_default().push(index);
@@ -71,7 +71,7 @@ fn candidates(journal: &Journal, mut lasts: Vec<u64>) -> io::Result<BTreeMap<u64
     lasts.dedup();
     let mut candidates = BTreeMap::new();
     journal.each_piece(&lasts, |last, record| {
-        let children = links_of(last, &record).iter().rev().find_map(Children::in_last_layer);
+        let children = record_links(last, &record).iter().rev().find_map(Children::in_last_layer);
         let earliest = match children {
             Some(Ok(children)) => children.0.first().map(|it| it.index.min(record.begin)),
             Some(Err(_)) => Some(record.begin),
@@ -84,11 +84,6 @@ fn candidates(journal: &Journal, mut lasts: Vec<u64>) -> io::Result<BTreeMap<u64
 
 const fn may_call_api(entry: &Entry) -> bool {
     entry.is_of_message() && matches!(entry.opcode, Opcode::S | Opcode::SW)
-}
-
-fn links_of(index: u64, record: &Record) -> Vec<Link> {
-    let content = record.hidden.content(&record.entry.seal);
-    content.and_then(|it| read_links(it, u32::from(record.begin != index)).ok()).unwrap_or_default()
 }
 
 fn merged(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
