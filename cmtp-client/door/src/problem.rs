@@ -165,6 +165,9 @@ impl Problem {
             detail if answer.is_from_peer() => format!("from the peer: {detail}"),
             detail => detail.to_owned(),
         };
+        // [HTP-18]
+        let allow = layer.and_then(|it| it.literal(header::ALLOW.as_str())?.parse().ok());
+        let allow = allow.filter(|_| http == StatusCode::METHOD_NOT_ALLOWED);
         Self {
             status: http,
             original: sent,
@@ -181,7 +184,7 @@ impl Problem {
                 Some(Step::SERVE) => ErrorWord::of_upstream(status),
                 _ => ErrorWord::of_status(status),
             },
-            header: None,
+            header: allow.map(|methods| Box::new((header::ALLOW, methods))),
         }
     }
 

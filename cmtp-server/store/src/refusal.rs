@@ -23,6 +23,8 @@ pub struct Refusal {
     pub retry_after: Option<u64>,
     /// Whether a write certainly had no effect. Reported if the message has a dispatch layer.
     pub no_effect: bool,
+    /// [HTP-18] With a 405, the methods that the path accepts, as in the header `Allow`.
+    pub allow: Option<String>,
     /// The service's own error response, if any.
     #[doc(hidden)]
     pub service_response: Option<Box<ServiceResponse>>,
@@ -46,6 +48,7 @@ impl Refusal {
             detail: detail.into(),
             retry_after: None,
             no_effect: false,
+            allow: None,
             service_response: None,
         }
     }
@@ -67,7 +70,8 @@ impl Refusal {
     /// Adds this error to `layer`, the layer of the step that rejects the request.
     pub fn mark(&self, layer: Layer) -> Layer {
         let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
-        let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
+        let allow = self.allow.clone().and_then(|it| Field::new("allow", it).ok());
+        let layer = fields.chain(allow).fold(layer.with_status(self.status), Layer::with_public);
         match &self.service_response {
             Some(service_response) => service_response.add_to(layer),
             None => layer,

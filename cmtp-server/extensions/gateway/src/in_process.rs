@@ -170,8 +170,11 @@ impl fmt::Debug for InProcess {
     }
 }
 
-pub fn problem(Refusal { status, detail, retry_after, .. }: Refusal) -> Problem {
-    let problem = Problem::new(http_status(status, false), detail);
+pub fn problem(Refusal { status, detail, retry_after, allow, .. }: Refusal) -> Problem {
+    let mut problem = Problem::new(http_status(status, false), detail);
+    if let Some(methods) = allow.and_then(|it| it.parse().ok()) {
+        problem = problem.with_header(axum::http::header::ALLOW, methods);
+    }
     match retry_after {
         Some(wait) => problem.after(wait),
         None => problem,

@@ -219,7 +219,8 @@ impl ApiMapper {
         };
         if !self.accepts(method) {
             let listed = self.methods.join(", ");
-            return wrong_method(format!("this API accepts only {listed}, not {method}"));
+            let rejected = wrong_method(format!("this API accepts only {listed}, not {method}"));
+            return rejected.map_err(|refusal| Refusal { allow: Some(listed), ..refusal });
         }
         match (is_write, is_safe_method(method)) {
             (true, true) => wrong_method(format!("{method} is a read; call the 0xS form")),

@@ -83,11 +83,10 @@ impl RequestMapper {
             return Err(reject(format!("{method:?} {form}")));
         }
         if !self.methods.iter().any(|allowed| allowed == method) {
-            let detail = format!(
-                "{method:?} is not one of the route's methods: {}",
-                self.methods.join(", ")
-            );
-            return Err(reject(detail).with_remedy(remedies::FIX_REQUEST));
+            let listed = self.methods.join(", ");
+            let detail = format!("{method:?} is not one of the route's methods: {listed}");
+            let refusal = reject(detail).with_remedy(remedies::FIX_REQUEST);
+            return Err(Refusal { allow: Some(listed), ..refusal });
         }
         method.parse().map_err(|_no_method| bad("http-method is not a method"))
     }

@@ -126,8 +126,13 @@ fn a_request_has_only_the_further_headers_that_the_node_sets() {
         // The service has copied the request's headers.
         assert!(further(&response).is_empty(), "{response}");
     }
-    for line in ["PUT /orders/7", "HEAD /catalog/list", "GET /orders/7"] {
-        shop.rejects(&with(&key, line), 405);
+    // [HTP-18] Only a path under `reads` takes a GET.
+    for (line, has_get) in
+        [("PUT /orders/7", false), ("HEAD /catalog/list", true), ("GET /orders/7", false)]
+    {
+        let response = shop.rejects(&with(&key, line), 405);
+        let allow = response.header("allow");
+        assert!(allow.contains("DELETE") && allow.contains("GET") == has_get, "{line}: {allow}");
     }
     // The command rejects these calls itself.
     tokio::runtime::Runtime::new().unwrap().block_on(async {

@@ -126,8 +126,13 @@ fn method_of<'a>(
     let is_write = target.is_write();
     let default = if is_write { "POST" } else { "GET" };
     let method = literal(origin, binding::HTTP_METHOD)?.unwrap_or(default);
-    let reject =
-        |detail: String| Refusal::new(Status::WRITE_FORM_REQUIRED, detail).without_effect();
+    let reject = |detail: String| {
+        let all =
+            listed.map_or(vec!["GET", "POST"], |all| all.iter().map(String::as_str).collect());
+        let allowed = Vec::from_iter(all.into_iter().filter(|it| *it != "GET" || is_listed_read));
+        let refusal = Refusal::new(Status::WRITE_FORM_REQUIRED, detail).without_effect();
+        Refusal { allow: Some(allowed.join(", ")), ..refusal }
+    };
     let fits = method == "POST" || (method == "GET") != is_write;
     let wrong_method = match listed {
         // [NAT-52]
