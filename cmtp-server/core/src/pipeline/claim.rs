@@ -145,7 +145,7 @@ impl IdClaims<'_> {
         let detail = match incomplete.or_else(|| self.pipeline.ledger.incomplete(&pieces)) {
             None => return IdClaim::Recorded(pieces),
             Some(Incomplete::Streamed) => {
-                "this write was already executed, and its streamed response is not sent again"
+                "this write was already sent to the API, and only that attempt got its streamed response"
             }
             Some(Incomplete::Withheld) => {
                 "this write was already sent to the API, and the node has stored only hashes of its response"
