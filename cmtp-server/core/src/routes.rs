@@ -18,7 +18,7 @@ use cmtp_spec::{JournalMode, Opcode, Status, limits};
 use crate::access::issuers::Issuers;
 use crate::config::{
     ClientAddress, Config, Destination, RouteConfig, StoreMax, WithheldPaths, api_of,
-    read_spelling, spelled,
+    nats_prefixes, read_spelling, spelled,
 };
 use crate::routes::misrouted::NewKeys;
 use crate::service::BoxFuture;
@@ -60,6 +60,8 @@ pub struct Route {
     new_keys: NewKeys,
     /// Whether the route serves requests that a peer forwarded.
     accepts_peers: bool,
+    /// Whether this is the root of an API on NATS that has a service only at its `paths`.
+    pub(crate) is_vacant: bool,
     /// The kinds of duplex call that continue if they are open.
     pub(crate) duplex: Vec<DuplexKind>,
     /// Set if the service is outside the node.
@@ -165,6 +167,7 @@ impl Route {
             about: None,
             new_keys: config.state.prefixes.clone().map_or(NewKeys::Marked, NewKeys::Listed),
             accepts_peers: true,
+            is_vacant: false,
             duplex: Vec::new(),
             gateway: None,
         })
@@ -175,9 +178,15 @@ impl Route {
         let opened = Self::new(route, config, service);
         let Some(api) = route.api() else { return vec![opened] };
         let mut rows = Vec::new();
+        let has_only_paths = nats_prefixes(route).last().is_some_and(|it| !it.path.is_empty());
         for serves_writes in [false, true] {
-            for pattern in [api.root().clone(), api.below().clone()] {
-                rows.push(Self { pattern, serves_writes, ..opened.clone() });
+            for (pattern, is_vacant) in [(api.root(), has_only_paths), (api.below(), false)] {
+                rows.push(Self {
+                    pattern: pattern.clone(),
+                    serves_writes,
+                    is_vacant,
+                    ..opened.clone()
+                });
             }
         }
         rows
@@ -196,6 +205,7 @@ impl Route {
             about: route.about.clone(),
             new_keys: NewKeys::All,
             accepts_peers: route.accepts_peers(),
+            is_vacant: false,
             gateway: describe(route, config).map(Arc::new),
             duplex: DuplexKind::of(route),
         }

@@ -140,6 +140,18 @@ async fn the_list_has_the_endpoints_that_the_caller_may_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_root_of_an_api_is_listed_only_if_a_prefix_serves_it() {
+    let routes = format!("{SHOP}[[route]]\napi = 'mall'\npaths = {{ '/a' = 'nats:a' }}\n");
+    let scene = Scene::new("", &routes).await;
+    let all = list(&scene.connection).await;
+    for (target, is_listed) in
+        [("0xSW:shop", true), ("0xSW:mall:**", true), ("0xSW:mall", false), ("0xS:mall", false)]
+    {
+        assert_eq!(all.iter().any(|it| it.0 == target), is_listed, "{target}: {all:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_endpoints_displaces_no_target() {
     // [NAT-75]
     let scene = Scene::new("", SHOP).await;

@@ -134,7 +134,8 @@ async fn list_removed(
 }
 
 fn describe(found: &[(Candidate<'_>, &Route)]) -> Vec<Callable> {
-    found.iter().map(|(candidate, route)| candidate.describe(route)).collect()
+    let served = found.iter().filter(|(_, route)| !route.is_vacant);
+    served.map(|(candidate, route)| candidate.describe(route)).collect()
 }
 
 /// Returns the routes of `found` that lead outside the node.
