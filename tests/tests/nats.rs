@@ -2,7 +2,7 @@
 //! failures.
 
 mod broker;
-mod by_hand;
+pub(crate) mod by_hand;
 mod cluster;
 mod demo;
 mod discovery;

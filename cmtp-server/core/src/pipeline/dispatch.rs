@@ -182,7 +182,8 @@ impl<'a> Exchange<'a, '_> {
             None => targets.admitted.caller.to_string(),
         };
         let deadline = job.time.saturating_add(clock::micros(job.time_left));
-        self.response.open_parent(&self.pipeline.parents, targets.last(), caller, deadline)
+        let span = record::span(self);
+        self.response.open_parent(&self.pipeline.parents, targets.last(), caller, deadline, span)
     }
 
     /// [JRN-23] Notes that a read leaves the node. Fails if the journal could not take its entry.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use cmtp_base::entropy::{self, NoEntropy};
+use cmtp_client_core::in_process::TraceParent;
 use cmtp_codec::inner_calls::{self as fields, Children};
 use cmtp_codec::{Digest, Field};
 use cmtp_server_store::clock;
@@ -47,6 +48,8 @@ pub(super) struct ParentCall<'a> {
     pub(super) masker: Masker,
     /// In microseconds since 1970.
     pub(super) deadline: u64,
+    /// The call's server span, if spans are on.
+    pub(super) span: Option<TraceParent>,
 }
 
 /// The state that a parent shares with its children.
@@ -58,6 +61,7 @@ struct Parent {
     withholds: bool,
     masker: Masker,
     deadline: u64,
+    span: Option<TraceParent>,
     ended: CancellationToken,
     running: TaskTracker,
     /// The latest entry of each child that has one, by the child's number.
@@ -98,7 +102,8 @@ impl Parents {
 
     /// [INR-11] Makes a secret for `call`. The intent of a write must be durable.
     pub(super) fn open(&self, call: ParentCall<'_>) -> Result<Box<OpenParent>, NoEntropy> {
-        let ParentCall { name, child, caller, payer, is_write, withholds, masker, deadline } = call;
+        let ParentCall { name, child, caller, payer, is_write, withholds, masker, deadline, span } =
+            call;
         let mut secret = [0; 16];
         entropy::fill(&mut secret)?;
         let secret = HEXLOWER.encode(&secret);
@@ -118,6 +123,7 @@ impl Parents {
             withholds,
             masker,
             deadline,
+            span,
             ended: CancellationToken::new(),
             running: TaskTracker::new(),
             entries: Mutex::default(),
@@ -223,6 +229,10 @@ impl Child {
     /// Returns the outer caller's account, whose quota rejects no inner call.
     pub(super) fn payer(&self) -> Payer {
         self.parent.outer.payer.exempt()
+    }
+
+    pub(super) fn parents_span(&self) -> Option<TraceParent> {
+        self.parent.span
     }
 
     pub(super) fn withholds(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The access record of a request over QUIC. The HTTPS listener makes its own.
+//! The access record of a request over QUIC, or of an inner call. The HTTPS listener makes its own.
 
 use std::mem;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::telemetry::{AccessRecord, Facts, Subject, shown, word_of};
 
 /// Starts the record of a request whose signature has been checked.
 pub(super) fn start(exchange: &mut Exchange<'_, '_>) {
-    if exchange.credentials.is_in_node || !AccessRecord::is_on() {
+    let child = exchange.credentials.child.as_ref();
+    if exchange.credentials.is_in_node && child.is_none() || !AccessRecord::is_on() {
         return;
     }
     let origin = exchange.response.origin;
@@ -31,7 +32,10 @@ pub(super) fn start(exchange: &mut Exchange<'_, '_>) {
     let traceparent =
         origin.literal(TraceParent::HEADER).or_else(|| origin.text(FieldIndex::TRACE_PARENT));
     let from = exchange.credentials.address.to_canonical();
-    let mut facts = Facts::start(from, subject, traceparent.and_then(TraceParent::parse));
+    // A service that records spans of its own names one of them.
+    let traceparent = traceparent.and_then(TraceParent::parse).or_else(|| child?.parents_span());
+    let mut facts = Facts::start(from, subject, traceparent);
+    facts.has_line = child.is_none();
     facts.started = exchange.started;
     facts.id = Some(Uuid::from_bytes(exchange.response.message_id()));
     let bytes = origin.data().map_or(0, Bytes::len) as u64;
@@ -41,10 +45,7 @@ pub(super) fn start(exchange: &mut Exchange<'_, '_>) {
 
 /// Returns the request's server span, if spans are on.
 pub(super) fn span(exchange: &Exchange<'_, '_>) -> Option<TraceParent> {
-    match exchange.response.outlet.in_node() {
-        Some(request) => request.sender.span,
-        None => exchange.record.span(),
-    }
+    exchange.record.span().or_else(|| exchange.response.outlet.in_node()?.sender.span)
 }
 
 /// Notes the reply of a service. `is_upstream` is whether that is outside the node.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
+use cmtp_client_core::in_process::TraceParent;
 use cmtp_client_core::in_process::{JournalIndex, SealedPart};
 use cmtp_codec::http::{ApiName, Secrets};
 use cmtp_codec::inner_calls;
@@ -374,6 +375,7 @@ impl<'a> ResponseBuilder<'a> {
         target: &Fqmn,
         caller: String,
         deadline: u64,
+        span: Option<TraceParent>,
     ) -> Result<(), Fault> {
         let api = ApiName::in_target(target.target()).ok_or(Fault::Internal)?.to_owned();
         let dispatch = self.message.chain.head();
@@ -389,6 +391,7 @@ impl<'a> ResponseBuilder<'a> {
             is_write: target.is_write(),
             withholds: self.message.withheld.request || self.message.withheld.response,
             deadline,
+            span,
         })?);
         Ok(())
     }

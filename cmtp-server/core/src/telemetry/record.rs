@@ -22,6 +22,8 @@ pub struct AccessRecord(Option<Box<Facts>>);
 /// The content of a record. Any text from a caller has passed [`shown`](super::shown).
 pub struct Facts {
     pub(crate) started: Instant,
+    /// Whether the access log gets a line. An inner call has only a span.
+    pub(crate) has_line: bool,
     from: IpAddr,
     pub subject: Subject,
     traceparent: Option<TraceParent>,
@@ -111,6 +113,7 @@ impl Facts {
     pub fn start(from: IpAddr, subject: Subject, traceparent: Option<TraceParent>) -> Self {
         Self {
             started: Instant::now(),
+            has_line: true,
             from,
             span: server_span::start(&subject, traceparent),
             subject,
@@ -135,7 +138,7 @@ impl Facts {
 
     /// Writes a line to the access log, with `event` as its message.
     pub fn log(&self, event: &str) {
-        if !is_logged() {
+        if !self.has_line || !is_logged() {
             return;
         }
         let (method, host, path, target) = match &self.subject {

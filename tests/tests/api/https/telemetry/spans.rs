@@ -1,5 +1,6 @@
 //! The spans of a call, and the `traceparent` that its upstream gets.
 
+use cmtp_tests::load::Caller;
 use cmtp_tests::mesh::Mesh;
 use cmtp_tests::{Home, NatsServer, Node, OutputExt};
 use serde_json::json;
@@ -8,7 +9,9 @@ use super::collector::{Collector, Span};
 use super::{CALLERS_SPAN, PARENT, SECRET, Shared, TRACE, traced};
 use crate::api::client::Call;
 use crate::api::https::{CONFIG, Public, with};
+use crate::api::scene::request;
 use crate::api::upstream::{DROP, HOLD};
+use crate::nats::by_hand::HandService;
 
 /// Returns the `traceparent` that names a sampled span.
 fn naming(span: &Span) -> String {
@@ -209,6 +212,40 @@ fn a_nats_service_is_an_upstream_and_a_built_in_one_is_not() {
     assert_eq!(error_of(&client), Some("upstream-unavailable"));
     let echo = collector.server_span("cmtp.target", "0xS:echo");
     assert!(collector.spans().iter().all(|it| it.parent != echo.id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_inner_call_has_a_span_below_its_parent_or_its_service() {
+    let mut collector = Collector::start();
+    let nats = NatsServer::start();
+    let routes = "[[route]]\napi = 'shop'\nto = 'nats:shop'\ncalls = ['stock']\n\
+                  [[route]]\napi = 'stock'\nto = 'nats:stock'";
+    let node = sending_to(&collector, &format!("bus = '{}'\n{routes}", nats.url));
+    let mut shop = HandService::start(&nats.url, "shop").await;
+    let mut stock = HandService::start(&nats.url, "stock").await;
+    let connection = Caller::new(&node).connect().await;
+    let serve = async {
+        let order = shop.next().await;
+        let inner = order.call("stock.reserve", "");
+        let reserve = stock.next().await;
+        reserve.reply("").await;
+        inner.await.unwrap();
+        let traceparent = format!("00-{TRACE}-{CALLERS_SPAN}-01");
+        let inner = order.call_with("stock.count", &[("traceparent", &traceparent)], "");
+        stock.next().await.fail("500").await;
+        inner.await.unwrap();
+        order.reply("").await;
+        reserve
+    };
+    let (answer, reserve) = tokio::join!(connection.call(request("0xSW:shop:create", &[])), serve);
+    assert!(answer.unwrap().is_success());
+    let [outer, first, second] = ["shop:create", "stock:reserve", "stock:count"]
+        .map(|it| collector.server_span("cmtp.target", &format!("0xSW:{it}")));
+    assert_eq!([&first.trace, &first.parent], [&outer.trace, &outer.id]);
+    assert_eq!(reserve.header("traceparent").unwrap(), naming(&collector.client_span(&first)));
+    assert_eq!([&second.trace, &second.parent], [TRACE, CALLERS_SPAN]);
+    assert!(!first.has_failed && second.has_failed);
+    assert!(!collector.has("cmtp.bus.call"));
 }
 
 #[tokio::test]
