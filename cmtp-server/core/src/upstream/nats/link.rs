@@ -142,6 +142,10 @@ impl NatsLink {
         self.state.is_key_subject_denied.load(Ordering::Relaxed)
     }
 
+    pub(super) fn inner_calls(&self) -> Option<&InnerCalls> {
+        self.state.inner_calls.as_ref()
+    }
+
     /// Publishes a message that expects no reply.
     pub(super) async fn publish(&self, subject: Subject, payload: Bytes) {
         if let Some(sender) = self.sender().await {

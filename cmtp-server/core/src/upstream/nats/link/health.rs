@@ -86,6 +86,7 @@ impl LinkState {
 
     fn on_lost(&self, connection: ConnectionId) {
         self.replies.fail_reads(connection);
+        self.set_settled(false);
         if !self.is_probing.load(Ordering::Relaxed) {
             self.metrics.losses.inc();
             self.logged.lock().clear();
@@ -103,6 +104,7 @@ impl LinkState {
         {
             flag.store(false, Ordering::Relaxed);
         }
+        self.set_settled(false);
         self.logged.lock().clear();
         let troubles = &self.metrics.troubles;
         troubles.clear(TroubleKind::Shutdown, &self.prefix);
@@ -129,6 +131,11 @@ impl LinkState {
     /// Handles an `-ERR` message from the server.
     fn on_server_error(&self, text: &str, connection: ConnectionId) {
         match ServerFault::parse(text) {
+            ServerFault::Publish(subject)
+                if self.inner_calls.as_ref().is_some_and(|it| it.probe.as_str() == subject) =>
+            {
+                self.set_settled(true);
+            }
             ServerFault::Publish(_reply) if self.inner_calls.is_some() => {
                 self.metrics.forbidden.inc();
                 let text = "NATS does not let the node reply to inner calls, although they run (permissions \
@@ -157,7 +164,8 @@ impl LinkState {
             }
             // Only a problem if there are layered services, which `monitor` checks shortly.
             ServerFault::Subscription(_keys) => {
-                self.is_key_subject_denied.store(true, Ordering::Relaxed)
+                self.is_key_subject_denied.store(true, Ordering::Relaxed);
+                self.set_settled(true);
             }
             ServerFault::Expired => {
                 self.is_loss_announced.store(true, Ordering::Relaxed);
@@ -172,6 +180,13 @@ impl LinkState {
                 let text = printable(text);
                 self.warn_once(&format!("NATS server error: {text}"));
             }
+        }
+    }
+
+    /// Notes whether the server has handled the subscription for inner calls.
+    fn set_settled(&self, is_settled: bool) {
+        if let Some(inner_calls) = &self.inner_calls {
+            inner_calls.is_settled.send_replace(is_settled);
         }
     }
 
