@@ -1,11 +1,11 @@
 //! The upgrade of a cluster from the last release, as `docs/operations/upgrade.md` describes it.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use cmtp_harness::upstream::Upstream;
-use cmtp_tests::cluster::Cluster;
+use cmtp_tests::cluster::{Cluster, fails};
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, binary, stdout_of};
 
@@ -14,6 +14,7 @@ use crate::cluster::{CONFIG, User};
 
 const API: &str = "[[route]]\napi = 'shop'\nto = 'UPSTREAM'\npublic = ['*']\n\
                    [https]\nlisten = '127.0.0.1:PORT'\nplain = true\n";
+const NEW_ROUTE: &str = "\n[[route]]\napi = 'tea'\nto = 'nats:tea'\ncalls = ['shop']\n";
 
 #[test]
 #[ignore = "tests/run cluster-upgrade"]
@@ -26,6 +27,7 @@ fn members_are_upgraded_one_at_a_time() {
 
     // An operator can go back until the last member has the new release.
     scene.install(3, &binary("cmtpd"));
+    scene.assert_new_settings_wait_for_the_others();
     scene.install(3, &released);
     for id in [3, 2, 1] {
         scene.install(id, &binary("cmtpd"));
@@ -33,6 +35,8 @@ fn members_are_upgraded_one_at_a_time() {
     until("the level is raised", || (scene.cluster.status()["level"] == 6).then_some(()));
     let root = scene.cluster.root();
     scene.cluster.command(&["member", "add", "ada", &Home::new().did, "--root", &root]);
+    let file = scene.with_new_settings();
+    scene.cluster.command(&["cluster", "apply", "--yes", "--force", "--config", &file]);
     scene.call_each_member();
 
     for id in scene.cluster.ids() {
@@ -66,6 +70,33 @@ impl Scene {
         let user = User::new(cluster.any());
         user.body(&cluster.url("0xSW:0x001:writes"), &["--data", "0"]);
         Self { cluster, listeners, user, api_key: api_key.trim().to_owned(), writes: 0 }
+    }
+
+    /// Returns a file with a further route, whose settings the last release does not know.
+    fn with_new_settings(&self) -> String {
+        let config = fs::read_to_string(self.cluster[3].data().join("cmtpd.toml")).unwrap();
+        let file = self.cluster.file("new.toml");
+        fs::write(&file, config + NEW_ROUTE).unwrap();
+        file.display().to_string()
+    }
+
+    /// [CLU-31] Member 3 has this release. Member 1 rejects the settings, or else cannot be asked.
+    fn assert_new_settings_wait_for_the_others(&mut self) {
+        let file = self.with_new_settings();
+        let assert_rejected = |cluster: &Cluster, cause: &str| {
+            let apply = ["cluster", "apply", "--yes", "--force", "--config", &file];
+            // An election can interrupt the command.
+            until(cause, || {
+                let error = fails(&cluster[3], &apply);
+                eprint!("{error}");
+                (error.contains("member 1") && error.contains(cause)).then_some(())
+            });
+        };
+        assert_rejected(&self.cluster, "calls");
+        self.cluster.stop(1);
+        assert_rejected(&self.cluster, "may run an earlier release");
+        self.cluster[1].restart();
+        self.call_each_member();
     }
 
     fn install(&mut self, id: u64, program: &Path) {

@@ -1,8 +1,11 @@
 //! The node's side of inner calls: each failure case, with the test in the place of the services.
 
+mod dishonest;
 mod example;
+mod failover;
 mod later;
 mod readers;
+mod subscription;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
