@@ -69,7 +69,7 @@ fn overrides_cannot_change_what_was_authorized() {
     let door = scene.door(&[]);
     let listing = ApiDoor::start(&scene.node, &scene.home, "listing", &[]);
     scene.passes(&listing, &Call::new("POST /a?method=DELETE"));
-    scene.rejects(&listing, &Call::new("DELETE /a"), 405);
+    assert_eq!(scene.rejects(&listing, &Call::new("DELETE /a"), 405).header("allow"), "GET, POST");
     for name in ["x-original-url", "x-rewrite-url", "X_Original_URL", "SCRIPT_NAME", "PATH_INFO"] {
         scene.rejects(&door, &Call::new("GET /a").header(name, "/admin"), 400);
         scene.rejects(&door, &Call::new("POST /a").header(name, "/admin"), 400);

@@ -27,11 +27,12 @@ fn members_are_upgraded_one_at_a_time() {
 
     // An operator can go back until the last member has the new release.
     scene.install(3, &binary("cmtpd"));
-    scene.assert_new_settings_wait_for_the_others();
     scene.install(3, &released);
-    for id in [3, 2, 1] {
+    for id in [3, 2] {
         scene.install(id, &binary("cmtpd"));
     }
+    scene.assert_new_settings_wait_for_member_1();
+    scene.install(1, &binary("cmtpd"));
     until("the level is raised", || (scene.cluster.status()["level"] == 6).then_some(()));
     let root = scene.cluster.root();
     scene.cluster.command(&["member", "add", "ada", &Home::new().did, "--root", &root]);
@@ -80,8 +81,8 @@ impl Scene {
         file.display().to_string()
     }
 
-    /// [CLU-31] Member 3 has this release. Member 1 rejects the settings, or else cannot be asked.
-    fn assert_new_settings_wait_for_the_others(&mut self) {
+    /// [CLU-31] Only member 1 has the last release. It rejects the settings, or else cannot be asked.
+    fn assert_new_settings_wait_for_member_1(&mut self) {
         let file = self.with_new_settings();
         let assert_rejected = |cluster: &Cluster, cause: &str| {
             let apply = ["cluster", "apply", "--yes", "--force", "--config", &file];

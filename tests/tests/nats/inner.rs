@@ -460,6 +460,33 @@ async fn a_tree_is_limited_in_depth_and_size_but_not_by_the_quota() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_parent_gets_a_streamed_child_whole_or_as_an_error() {
+    // [INR-19] [NAT-67]
+    let routes = "[[route]]\napi = 'front'\nto = 'nats:front'\ntimeout-ms = 120000\ncalls = ['shop/watch']\n";
+    let mut system = System::start(routes, &[]).await;
+    let mut front = HandService::start(&system.server.url, "front").await;
+    let outer = send(&system.connection, request("0xSW:front:x"));
+    let order = front.next().await;
+    for (last, expected) in [
+        (("cmtp-chunks", "2"), (None, None, "ab")),
+        (("cmtp-chunks", "3"), (Some("502"), Some("unknown"), "")),
+        (("Nats-Service-Error-Code", "409"), (Some("409"), Some("unknown"), "")),
+    ] {
+        let inner = order.call("shop.watch", "");
+        let watch = system.shop.next().await;
+        watch.reply("a").await;
+        watch.reply("b").await;
+        watch.reply_with(&[last], "").await;
+        let reply = inner.await.unwrap();
+        let body = str::from_utf8(&reply.payload).unwrap();
+        assert_eq!((code(&reply), header(&reply, "cmtp-outcome"), body), expected);
+    }
+    order.reply("").await;
+    assert_eq!(system.children(&outer.await.unwrap()).len(), 3);
+    system.assert_audit_is_sound();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_http_api_can_be_a_child() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let routes = format!(

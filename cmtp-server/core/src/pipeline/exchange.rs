@@ -52,7 +52,7 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) started: Instant,
     /// Whether a service outside the node may have received the request.
     pub(super) has_dispatched: bool,
-    /// The access record. It is empty for a request of the HTTPS listener, which writes its own.
+    /// The access record. It is empty for a call to the HTTPS listener, which writes its own.
     pub(super) record: AccessRecord,
 }
 

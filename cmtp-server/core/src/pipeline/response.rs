@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
-use cmtp_client_core::in_process::TraceParent;
-use cmtp_client_core::in_process::{JournalIndex, SealedPart};
+use cmtp_client_core::in_process::{JournalIndex, SealedPart, TraceParent};
 use cmtp_codec::http::{ApiName, Secrets};
 use cmtp_codec::inner_calls;
 use cmtp_codec::input::SignedPiece;

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use axum::http::header::ALLOW;
 use cmtp_client_core::Identity;
 use cmtp_client_core::in_process::{LocalHead, LocalRequest};
 use cmtp_client_door::{LocalNode, Problem, Route, http_status};
@@ -173,7 +174,7 @@ impl fmt::Debug for InProcess {
 pub fn problem(Refusal { status, detail, retry_after, allow, .. }: Refusal) -> Problem {
     let mut problem = Problem::new(http_status(status, false), detail);
     if let Some(methods) = allow.and_then(|it| it.parse().ok()) {
-        problem = problem.with_header(axum::http::header::ALLOW, methods);
+        problem = problem.with_header(ALLOW, methods);
     }
     match retry_after {
         Some(wait) => problem.after(wait),

@@ -8,9 +8,8 @@ use cmtp_codec::{Digest, Entry, KeyList, Layer, ListedKey, SigningKey};
 use cmtp_spec::{EntryType, KeyUse, binding};
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::load::pieces;
-use cmtp_tests::verdict::Verdict;
 use cmtp_tests::wire::{online_seed, root_seed};
-use cmtp_tests::{Home, Node, OutputExt, assert_has};
+use cmtp_tests::{Home, Node, OutputExt, Verdict, assert_has};
 
 use super::System;
 

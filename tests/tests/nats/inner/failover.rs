@@ -3,8 +3,7 @@
 use cmtp_spec::EntryFlags;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::load::entries;
-use cmtp_tests::verdict::Verdict;
-use cmtp_tests::{Home, NatsServer, OutputExt, assert_has, round_trip, until};
+use cmtp_tests::{Home, NatsServer, OutputExt, Verdict, assert_has, round_trip, until};
 use futures::FutureExt;
 use tokio::task::block_in_place;
 
@@ -65,7 +64,10 @@ async fn the_next_leader_closes_an_open_tree_and_repeats_none_of_it() {
     .await;
     for service in [&mut shop, &mut stock] {
         round_trip(&service.client).await;
-        assert!(service.next().now_or_never().is_none(), "a write ran again");
+        assert!(
+            service.next_with(&attempt.to_string()).now_or_never().is_none(),
+            "a write ran again"
+        );
     }
 
     let member = &cluster[next];
