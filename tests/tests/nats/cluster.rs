@@ -67,9 +67,13 @@ impl Cluster {
 
     /// Returns the number of connections that the node has to this server.
     fn node_connections(&self, at: usize) -> usize {
+        self.connections_named(at, "cmtpd")
+    }
+
+    fn connections_named(&self, at: usize, name: &str) -> usize {
         let page = self.page(at, "/connz");
         let connections = page["connections"].as_array().unwrap();
-        connections.iter().filter(|it| it["name"] == "cmtpd").count()
+        connections.iter().filter(|it| it["name"] == name).count()
     }
 
     fn page(&self, at: usize, path: &str) -> Value {
@@ -167,6 +171,39 @@ async fn rolling_restart_fails_no_write_and_repeats_none() {
     service.assert_no_write_ran_twice();
     assert!(site.page("/metrics").contains("cmtpd_bus_double_replies_total 0\n"));
     until("nothing is wrong", async || site.page("/healthz") == "ok\n").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_connections_run_an_inner_call_once() {
+    // [INR-12]
+    let cluster = Cluster::start(&[""; 2]).await;
+    let service = Service::start(&cluster.servers[1]).await;
+    listen(&service.client, "shop", async |client, request| {
+        let via = request.headers.as_ref().unwrap().get("cmtp-via").unwrap();
+        // A call may be lost with the old connection.
+        let inner = client.request(format!("{via}svc"), request.payload).await;
+        let body = inner.map(|it| it.payload).unwrap_or_default();
+        client.publish(request.reply.unwrap(), body).await.unwrap();
+    })
+    .await;
+    let routes = "[[route]]\napi = 'shop'\nto = 'nats:shop'\ncalls = ['svc']\n\
+                  [[route]]\napi = 'svc'\nto = 'nats:svc'\n";
+    let site = Site::new(&cluster.servers[0].url, routes).await;
+    let count = Cell::new(0);
+    let order = async || {
+        let body = count.replace(count.get() + 1).to_string();
+        site.call("0xSW:shop", &body).await.body().is_some_and(|it| it == body)
+    };
+    until("an order passes", async || order().await).await;
+    // A server without clients would exit at once, and its monitoring port with it.
+    let _client = async_nats::connect(&cluster.servers[0].url).await.unwrap();
+    cluster.servers[0].signal("USR2");
+    until("an order passes on the new connection alone", async || {
+        let has_left = cluster.connections_named(0, "cmtpd inner calls") == 0;
+        order().await && has_left
+    })
+    .await;
+    service.assert_no_write_ran_twice();
 }
 
 #[tokio::test(flavor = "multi_thread")]
