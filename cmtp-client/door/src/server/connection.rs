@@ -69,6 +69,8 @@ impl<'a> HttpConnection<'a> {
     }
 
     /// Serves HTTP/2 if the stream begins with its preface, and HTTP/1.1 otherwise.
+    ///
+    /// After a 101 without a body, it returns at once, and the caller can continue on the stream.
     pub async fn serve(self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> ConnectionEnd {
         let reading = timeout(self.idle_timeout, read_start(&mut stream));
         let Some(Ok(Ok(start))) = self.stop.run_until_cancelled(reading).await else {
@@ -153,6 +155,10 @@ impl<'a> HttpConnection<'a> {
             // A copy, so that an idle WebSocket does not keep the whole buffer.
             (result, Bytes::copy_from_slice(&connection.into_parts().read_buf))
         };
+        // A client that has not waited for the 101 breaks RFC 6455, and its connection is closed.
+        if tunnel.is_left_to_owner() && result.is_ok() && early.is_empty() {
+            return ConnectionEnd::Close;
+        }
         // Boxed, because few connections need it.
         Box::pin(tunnel.run(&mut stream, early)).await;
         match result {

@@ -9,7 +9,7 @@ use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::{
     Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Version, header,
 };
@@ -74,7 +74,7 @@ impl Tunnel {
         is_requested(request.headers())
             && request.method() == Method::GET
             && request.version() == Version::HTTP_11
-            && hyper::body::Body::is_end_stream(request.body())
+            && request.body().is_end_stream()
     }
 
     /// Gives a handshake the bytes that follow its 101 as its body.
@@ -95,6 +95,11 @@ impl Tunnel {
             spell_handshake(response.extensions_mut());
             *self.output.lock() = Some(std::mem::take(response.body_mut()));
         }
+    }
+
+    /// Returns whether there was a 101 without a body, which leaves both directions to the stream's owner.
+    pub(crate) fn is_left_to_owner(&self) -> bool {
+        self.output.lock().as_ref().is_some_and(Body::is_end_stream)
     }
 
     /// Passes both directions until the response ends, if there was a 101. `early` was read after the
