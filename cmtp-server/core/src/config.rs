@@ -67,7 +67,7 @@ pub use crate::config::export::ExportSettings;
 use crate::config::http::{HttpTable, address};
 pub use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
-pub use crate::config::https::{ANY_HOST, acme_directory, is_self_signed, stop_delay};
+pub use crate::config::https::{ANY_HOST, acme_directory, has_tunnel, is_self_signed, stop_delay};
 pub use crate::config::https::{HttpsSettings, ProxyNetwork};
 pub use crate::config::irma::{IrmaId, IrmaSettings};
 use crate::config::issuer_table::IssuerTable;

@@ -19,4 +19,5 @@ pub mod quic;
 pub mod routes;
 pub mod service;
 pub mod telemetry;
+pub mod transport;
 pub mod upstream;

@@ -46,7 +46,6 @@ mod withhold;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cmtp_base::LocalMark;
 use cmtp_client_core::in_process::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
@@ -356,9 +355,7 @@ impl Pipeline {
                     );
                 }
                 // [POL-1] A stranger must not learn which targets exist.
-                if admission.outcome.is_err()
-                    && (!admission.is_limited || LocalMark::is_set(&credentials.exporter_digest))
-                {
+                if admission.outcome.is_err() && (!admission.is_limited || credentials.is_local()) {
                     admission.refine_denial(live, &self.iam, origin);
                 }
                 admission.acquire_slot(&self.traffic, &self.iam, exchange.share);

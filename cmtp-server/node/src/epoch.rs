@@ -173,7 +173,8 @@ impl Standby {
             issuers: &self.issuers,
             cluster: Some(Arc::clone(epoch.consensus())),
         };
-        let node = Node::assemble(&config, self.services.clone(), foundation)?;
+        let mut node = Node::assemble(&config, self.services.clone(), foundation)?;
+        node.tunnels.epoch = Some(epoch.clone());
         node.attempt(Postponed::Erasures(erased)).await?;
         node.close_unfinished(unfinished).await?;
         node.attempt(Postponed::Retirement).await?;

@@ -65,6 +65,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::archive::{Archiving, repair_part};
 use crate::fleet::Membership;
 use crate::inner_calls::InnerCalls;
+use crate::listeners::tunnel::Tunnels;
 use crate::monitor::Monitor;
 use crate::postponed::Postponed;
 use crate::reload::Backends;
@@ -84,6 +85,7 @@ pub struct Node {
     /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
     inner_calls: InnerCalls,
+    tunnels: Tunnels,
     archiving: Option<Archiving>,
     monitor: Arc<Monitor>,
     data: PathBuf,

@@ -46,6 +46,7 @@ use crate::archive::Archiving;
 use crate::backup;
 use crate::error::{NodeError, unless_full};
 use crate::inner_calls::InnerCalls;
+use crate::listeners::tunnel::Tunnels;
 use crate::lost_entries::FailOn;
 use crate::monitor::{Counters, Monitor};
 use crate::peer_files::read_peers;
@@ -268,6 +269,7 @@ impl Node {
         inner_calls.start_if_needed(config, &pipeline, backends.bus.as_ref());
         Ok(Self {
             inner_calls,
+            tunnels: Tunnels::new(config, pipeline.limits.clone()),
             archiving: Archiving::open(config, &pipeline, &monitor)?,
             pipeline,
             changing: tokio::sync::Mutex::default(),

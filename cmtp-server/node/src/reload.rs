@@ -7,7 +7,9 @@ use cmtp_codec::{Digest, ListedKey};
 use cmtp_server_builtin::names::Names;
 use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{self, Config, keys_that_need_restart, user_ids, would_expose_bus};
+use cmtp_server_core::config::{
+    self, Config, has_tunnel, keys_that_need_restart, user_ids, would_expose_bus,
+};
 use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::clock::{is_in_future, now};
@@ -133,7 +135,11 @@ impl Node {
         self.inner_calls.start_if_needed(&live.config, &self.pipeline, self.backends.bus.as_ref());
         // These go first, so that a reader of the new configuration never gets the old services.
         self.route_services.send_replace(Arc::new(services));
+        let is_tunnel_off = !has_tunnel(&live.config);
         self.pipeline.set_live(live);
+        if is_tunnel_off {
+            self.tunnels.close_now();
+        }
     }
 
     /// Checks twice a second for new keys in the data directory, and for a clock that was set back.

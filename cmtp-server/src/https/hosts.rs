@@ -13,10 +13,11 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_policy::User;
 use cmtp_server_console::{Console, ShownApi};
 use cmtp_server_core::access::issuers::{Audiences, Issuers, reopen_issuers};
-use cmtp_server_core::config::{ANY_HOST, ApiKey, ApiSettings, Config, HttpsSettings};
+use cmtp_server_core::config::{ANY_HOST, ApiKey, ApiSettings, Config, HttpsSettings, has_tunnel};
 use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_gateway::in_process::{Current, InProcess};
 use cmtp_server_gateway::listener::frontend::{Host, Sites};
+use cmtp_server_gateway::listener::tunnel::no_tunnel;
 use cmtp_server_gateway::proofs::journal::JournalProofs;
 use cmtp_server_gateway::site::{Site, SiteSettings};
 use cmtp_server_gateway::users::api_credential::HeaderLists;
@@ -87,7 +88,7 @@ impl Hosts {
         let Ok(current) = self.refresh() else { return Vec::new() };
         let (config, policies) = (&current.live.config, current.node.pipeline().iam.policies.get());
         let mut all = Vec::new();
-        if config.public_apis().next().is_none() {
+        if !config.has_public_api() && !has_tunnel(config) {
             all.push("the HTTPS listener serves no API; add `public` to a route".to_owned());
         }
         // No key has this name, so only a permit for every principal applies to it.
@@ -268,6 +269,16 @@ impl Sites for Hosts {
             let host = &host[..host.floor_char_boundary(HOST_MAX)];
             Problem::misdirected(format!("no API is served under this host name: {host:?}"))
         })
+    }
+
+    fn find_node(&self, host: Option<&str>) -> Result<Arc<Current>, Problem> {
+        // [TUN-17] A follower responds with 503.
+        let current = self.refresh()?;
+        // [TUN-10] Any other name is accepted, because a forwarded port has none of the node's.
+        match host.and_then(|host| self.table.read().by_host.get(&*host_name(host)).cloned()) {
+            Some(Host::Console(_)) => Err(no_tunnel()),
+            _ => Ok(current),
+        }
     }
 
     fn all(&self) -> Vec<Arc<Site>> {

@@ -1,7 +1,6 @@
 //! The check that keeps a local API closed to other machines.
 
-use cmtp_base::LocalMark;
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_codec::Fqmn;
 use cmtp_server_store::refusal::Refusal;
 
 use crate::access::local_apis::POLICY_ID;
@@ -12,14 +11,11 @@ use crate::access::token::TokenKind;
 pub(crate) fn check_local_caller(
     access: Access<'_>,
     target: &Fqmn,
-    exporter_digest: &Digest,
+    is_local: impl FnOnce() -> bool,
 ) -> Result<(), Refusal> {
     // Anyone can log in, but every other token is the operator's choice.
     let is_login = matches!(access.token.kind(), TokenKind::Session(_));
-    if !is_login
-        || access.policy_caller.decide(target).policies != [POLICY_ID]
-        || LocalMark::is_set(exporter_digest)
-    {
+    if !is_login || access.policy_caller.decide(target).policies != [POLICY_ID] || is_local() {
         return Ok(());
     }
     Err(Refusal::forbidden(format!(

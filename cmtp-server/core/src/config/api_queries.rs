@@ -13,10 +13,14 @@ impl Config {
         self.routes.iter().filter_map(api_of).filter(|api| !api.public.is_empty())
     }
 
-    /// Returns the host names of all APIs, and that of the console.
+    /// Returns the host names of all APIs, of tunnels and of the console.
     pub fn public_hosts(&self) -> impl Iterator<Item = &str> {
-        let of_apis = self.public_apis().flat_map(|api| &api.public).map(String::as_str);
-        of_apis.chain(self.console.as_ref().and_then(ConsoleSettings::host))
+        let of_apis = || self.public_apis().flat_map(|api| &api.public);
+        let of_tunnels = self.https.iter().flat_map(|https| &https.tunnel_hosts);
+        // A cluster's configuration may give an API the name that a member has for its tunnels.
+        let of_tunnels = of_tunnels.filter(move |host| !of_apis().any(|it| it == *host));
+        let names = of_apis().chain(of_tunnels).map(String::as_str);
+        names.chain(self.console.as_ref().and_then(ConsoleSettings::host))
     }
 
     /// Returns the API whose calls are the console's looks, if there is a console.

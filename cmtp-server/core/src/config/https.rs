@@ -37,11 +37,17 @@ pub struct HttpsSettings {
     pub key: Option<PathBuf>,
     /// Whether to serve plain HTTP, behind a load balancer that terminates TLS.
     pub plain: bool,
+    /// Whether clients may send their QUIC datagrams through a WebSocket. This opens the node as its UDP port does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tunnel: bool,
+    /// The host names that serve only tunnels, from [`Config::add_public_host`].
+    #[serde(skip)]
+    pub(super) tunnel_hosts: Vec<String>,
     /// The names of the identity providers whose bearer tokens are accepted.
     pub issuers: Vec<String>,
     /// Whether callers without credentials are the user `anonymous`.
     pub anonymous: bool,
-    /// The origins whose web pages may call the APIs.
+    /// The origins whose web pages may call the APIs, and open tunnels.
     pub cors: Vec<WebOrigin>,
     /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
     pub proxies: Vec<ProxyNetwork>,
@@ -130,6 +136,11 @@ pub fn acme_directory(https: &HttpsSettings) -> Option<&str> {
     })
 }
 
+/// Whether the HTTPS listener of `config` accepts tunnels.
+pub fn has_tunnel(config: &Config) -> bool {
+    config.https.as_ref().is_some_and(|https| https.tunnel)
+}
+
 /// Whether the node makes its own certificate.
 pub const fn is_self_signed(https: &HttpsSettings) -> bool {
     https.acme.is_none() && https.cert.is_none() && !https.plain
@@ -137,7 +148,8 @@ pub const fn is_self_signed(https: &HttpsSettings) -> bool {
 
 impl Config {
     /// Serves an API over HTTPS under the name `host`, as `cmtpd serve --https` does. Without `api`,
-    /// that is the only API, the API that has this name already, or the only API without a name.
+    /// that is the only API, the API that has this name already, or the only API without a name. If there is no API,
+    /// the name serves only tunnels, which must be on.
     ///
     /// # Errors
     /// [`ConfigError`] if the host name is invalid, or there is no such API.
@@ -161,7 +173,15 @@ impl Config {
             ([], Some(api)) => {
                 return Err(invalid(format!("there is no API {api}; add --api {api}=URL")));
             }
-            ([], None) => return Err(invalid("there is no API to serve; add --api NAME=URL")),
+            ([], None) => match self.https.as_mut().filter(|https| https.tunnel) {
+                Some(https) if https.tunnel_hosts.contains(&host) => {}
+                Some(https) => https.tunnel_hosts.push(host),
+                None => {
+                    return Err(invalid(
+                        "there is no API to serve; add --api NAME=URL, or --tunnel for signed calls",
+                    ));
+                }
+            },
             _ => {
                 return Err(invalid(format!(
                     "several APIs could have the host name {host}; set `public` in the routes of the others, or pass --https NAME={host}"
@@ -229,6 +249,12 @@ impl Config {
                 "{host} needs a certificate; pass {acme}--cert and --key. Behind a load \
                  balancer that terminates TLS, set plain = true under [https]"
             )));
+        }
+        if https.tunnel && hosts.is_empty() && https.cert.is_none() && !https.plain {
+            return Err(invalid(
+                "tunnel needs a certificate; pass its host name with --https, or set cert and key. \
+                 Behind a load balancer that terminates TLS, set plain = true",
+            ));
         }
         let is_source = |name: &str| [Attribution::API, Attribution::CREDENTIAL].contains(&name);
         if let Some(issuer) = self.issuers.iter().find(|it| is_source(&it.name))

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use cmtp_base::LocalMark;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Auth, Digest, Layer, PublicKey, Signature};
 use cmtp_policy::{Decider, User};
@@ -21,6 +22,7 @@ use crate::pipeline::parents::Child;
 use crate::pipeline::signatures::SignatureQueue;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
+use crate::transport::Transport;
 
 /// The tokens that one connection presented, and the TLS exporters that bind them to it.
 ///
@@ -34,6 +36,8 @@ pub(crate) struct Credentials {
     pub(crate) session_exporter: Option<[u8; 32]>,
     /// The peer's address as validated by the handshake.
     pub(crate) address: IpAddr,
+    /// `None` for a caller without a connection.
+    pub(crate) transport: Option<Transport>,
     /// The node at the other end, if the connection is a link.
     pub(crate) peer: Option<PublicKey>,
     /// Whether the caller is the node's own HTTPS listener. `address` then stands for one of its users.
@@ -77,6 +81,7 @@ impl Credentials {
             exporter_digest: Digest::of(&exporter),
             session_exporter,
             address,
+            transport: None,
             peer: None,
             is_in_node: false,
             child: None,
@@ -121,6 +126,11 @@ impl Credentials {
         let mut address = [0xff; 16];
         address[1..].copy_from_slice(&Digest::of(&peer.0).0[..15]);
         address.into()
+    }
+
+    /// [POL-19] [TUN-12] Whether the caller has shown that it runs on the node's machine.
+    pub(super) fn is_local(&self) -> bool {
+        self.transport == Some(Transport::Udp) && LocalMark::is_set(&self.exporter_digest)
     }
 
     /// Whether the connection carries the requests of many callers: those of a peer or a shared door.

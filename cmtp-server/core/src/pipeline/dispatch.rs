@@ -71,7 +71,7 @@ impl<'a> Exchange<'a, '_> {
             route.check_forwarded()?;
         }
         if !targets.iam.policies.local_apis.is_empty() {
-            check_local_caller(admitted.access(), target, &self.credentials.exporter_digest)?;
+            check_local_caller(admitted.access(), target, || self.credentials.is_local())?;
         }
         live.routes.check_misrouted(route, target, origin, |other| targets.permits(other))?;
         let named = derived.and_then(|it| it.user.as_ref());

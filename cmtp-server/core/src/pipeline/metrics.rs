@@ -16,6 +16,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::access::token::TokenError;
 use crate::pipeline::unauthenticated::refusals::Reason;
+use crate::transport::Transport;
 
 /// Metrics of requests and connections. Clones share their counters.
 #[derive(Clone, Debug)]
@@ -27,6 +28,7 @@ pub struct RequestMetrics {
     seconds: Histogram,
     refusals: Family<RejectionLabels, Counter>,
     pub(crate) connections: Gauge,
+    tunnels: Gauge,
     duplex_calls: Gauge,
 }
 
@@ -64,6 +66,7 @@ impl Default for RequestMetrics {
             seconds: Histogram::new(exponential_buckets(50e-6, 2.0, 20)),
             refusals,
             connections: Gauge::default(),
+            tunnels: Gauge::default(),
             duplex_calls: Gauge::default(),
         }
     }
@@ -73,6 +76,14 @@ impl RequestMetrics {
     pub(crate) fn open_duplex_call(&self) -> OpenCall {
         self.duplex_calls.inc();
         OpenCall(self.duplex_calls.clone())
+    }
+
+    /// Adds `change` to the number of open connections.
+    pub(crate) fn count_connections(&self, transport: Transport, change: i64) {
+        self.connections.inc_by(change);
+        if transport == Transport::Tunnel {
+            self.tunnels.inc_by(change);
+        }
     }
 
     /// Records one response.
@@ -105,6 +116,7 @@ impl RequestMetrics {
         gauge.set(i64::try_from(in_flight).unwrap_or(i64::MAX));
         registry.register("requests_in_flight", "Requests in progress", gauge);
         registry.register("connections", "Open QUIC connections", connections);
+        registry.register("tunnels", "Open QUIC connections in tunnels", self.tunnels.clone());
         registry.register("refusals", "Rejections before a token was accepted", refusals);
     }
 }

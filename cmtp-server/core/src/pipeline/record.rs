@@ -18,6 +18,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::withhold;
 use crate::service::Reply;
 use crate::telemetry::{AccessRecord, Facts, Subject, shown, word_of};
+use crate::transport::Transport;
 
 /// Starts the record of a request whose signature has been checked.
 pub(super) fn start(exchange: &mut Exchange<'_, '_>) {
@@ -37,6 +38,7 @@ pub(super) fn start(exchange: &mut Exchange<'_, '_>) {
     let mut facts = Facts::start(from, subject, traceparent);
     facts.has_line = child.is_none();
     facts.started = exchange.started;
+    facts.is_tunnel = exchange.credentials.transport == Some(Transport::Tunnel);
     facts.id = Some(Uuid::from_bytes(exchange.response.message_id()));
     let bytes = origin.data().map_or(0, Bytes::len) as u64;
     facts.request_bytes = exchange.input.is_none().then(|| Arc::new(AtomicU64::new(bytes)));

@@ -29,11 +29,13 @@ use crate::quic::fair_queue::FairQueue;
 use crate::quic::link::{InboundLink, is_link};
 use crate::quic::request::{self, RequestStream};
 use crate::quic::state::ConnectionState;
+use crate::transport::Transport;
 
 /// Serves a connection until it closes. `certified` are the keys that its handshake began with.
 pub async fn serve(
     pipeline: Arc<Pipeline>,
     connection: Connection,
+    transport: Transport,
     queue: Arc<FairQueue>,
     certified: Arc<NodeKeys>,
 ) {
@@ -61,13 +63,13 @@ pub async fn serve(
         }
     }
     let peer = link.as_ref().map(|link| link.peer);
-    let state =
-        ConnectionState::new(connection.clone(), peer, &pipeline.limits, &pipeline.budget, queue);
+    let Pipeline { limits, budget, .. } = &*pipeline;
+    let state = ConnectionState::new(connection.clone(), transport, peer, limits, budget, queue);
     let Some(state) = state else {
         close(&connection, CloseCode::INTERNAL);
         return;
     };
-    pipeline.metrics.connections.inc();
+    pipeline.metrics.count_connections(transport, 1);
     let (sizes, log_size) = oneshot::channel();
     let stops = Arc::clone(&state.stops);
     let unidirectional = match link {
@@ -167,7 +169,7 @@ pub async fn serve(
     }
     drop(checkpoint);
     unidirectional.abort();
-    pipeline.metrics.connections.dec();
+    pipeline.metrics.count_connections(transport, -1);
     drop(control);
     // [JRN-2] Started exchanges run to completion, even if the caller has left.
     while exchanges.next().await.is_some() {}

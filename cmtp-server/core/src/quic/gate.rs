@@ -71,15 +71,8 @@ impl Gate {
         unauthenticated: &Unauthenticated,
     ) -> Option<(ConnectionSlot, Connecting)> {
         let address = incoming.remote_address().ip();
-        // [QUI-29] The node MUST reject an address until it has `bad-tokens-max` attempts again.
-        let bad_max = self.limits.bad_tokens_max;
-        if !unauthenticated.addresses.allows_bad_tokens(address, bad_max, clock::now()) {
-            incoming.refuse();
-            unauthenticated.refusals.count(Reason::BadAddress);
-            return None;
-        }
-        let reason = match self.evaluate(address, incoming.remote_address_validated()) {
-            GateDecision::Accept(slot) => {
+        match self.reserve(address, incoming.remote_address_validated(), unauthenticated) {
+            Ok(slot) => {
                 let accepted = if slot.is_crowded {
                     incoming.accept_with(Arc::clone(crowded))
                 } else {
@@ -89,23 +82,40 @@ impl Gate {
                     Ok(connecting) => return Some((slot, connecting)),
                     Err(error) => {
                         tracing::debug!(%error, "invalid handshake");
-                        Reason::Handshake
+                        unauthenticated.refusals.count(Reason::Handshake);
                     }
                 }
             }
-            GateDecision::Retry => {
-                // This fails only for a validated address. Dropping the attempt then rejects it.
-                let _validated = incoming.retry();
-                Reason::AddressNotValidated
-            }
+            // This fails only for a validated address. Dropping the attempt then rejects it.
+            Err(Reason::AddressNotValidated) => drop(incoming.retry()),
+            Err(_limit) => incoming.refuse(),
+        }
+        None
+    }
+
+    /// Takes a slot for a connection from `address`. An error is the reason that it has counted.
+    pub fn reserve(
+        self: &Arc<Self>,
+        address: IpAddr,
+        is_validated: bool,
+        unauthenticated: &Unauthenticated,
+    ) -> Result<ConnectionSlot, Reason> {
+        // [QUI-29] The node MUST reject an address until it has `bad-tokens-max` attempts again.
+        let bad_max = self.limits.bad_tokens_max;
+        if !unauthenticated.addresses.allows_bad_tokens(address, bad_max, clock::now()) {
+            unauthenticated.refusals.count(Reason::BadAddress);
+            return Err(Reason::BadAddress);
+        }
+        let reason = match self.evaluate(address, is_validated) {
+            GateDecision::Accept(slot) => return Ok(slot),
+            GateDecision::Retry => Reason::AddressNotValidated,
             GateDecision::Reject(limit) => {
-                incoming.refuse();
                 self.warn(address, limit, clock::now());
                 Reason::NoPlace
             }
         };
         unauthenticated.refusals.count(reason);
-        None
+        Err(reason)
     }
 
     fn evaluate(self: &Arc<Self>, address: IpAddr, is_validated: bool) -> GateDecision {
@@ -156,6 +166,11 @@ impl Gate {
 }
 
 impl ConnectionSlot {
+    /// [LIM-13] Whether the connection must start with one request stream.
+    pub const fn is_crowded(&self) -> bool {
+        self.is_crowded
+    }
+
     /// Records that the handshake has finished.
     pub fn end_handshake(&mut self) {
         if let Some(Handshake { is_validated }) = self.handshake.take() {

@@ -16,6 +16,7 @@ use crate::pipeline::credentials::{Credentials, CredentialsConfig};
 use crate::pipeline::stops::Stops;
 use crate::quic::fair_queue::FairQueue;
 use crate::quic::outbox::{Deliveries, Outbox};
+use crate::transport::Transport;
 
 /// A connection's credentials, its stream and memory limits, and its undelivered responses.
 pub(crate) struct ConnectionState {
@@ -41,6 +42,7 @@ impl ConnectionState {
     /// Creates the state, or returns `None` if TLS provides no exporter. `peer` is set for a link.
     pub(crate) fn new(
         connection: Connection,
+        transport: Transport,
         peer: Option<PublicKey>,
         limits: &Limits,
         budget: &Budget,
@@ -64,6 +66,7 @@ impl ConnectionState {
             account,
             bad_max: limits.bad_tokens_max,
         });
+        credentials.transport = Some(transport);
         credentials.peer = peer;
         Some(Self {
             _counted: credentials.account.add_connection(),

@@ -25,6 +25,8 @@ pub struct Facts {
     /// Whether the access log gets a line. An inner call has only a span.
     pub(crate) has_line: bool,
     from: IpAddr,
+    /// Whether the request has come through a tunnel.
+    pub(crate) is_tunnel: bool,
     pub subject: Subject,
     traceparent: Option<TraceParent>,
     span: Option<Span>,
@@ -115,6 +117,7 @@ impl Facts {
             started: Instant::now(),
             has_line: true,
             from,
+            is_tunnel: false,
             span: server_span::start(&subject, traceparent),
             subject,
             traceparent,
@@ -171,6 +174,7 @@ impl Facts {
             grpc_status = self.grpc_status,
             entry = self.entry.map(|it| it.0),
             error = self.error.or(self.cut).map(ErrorWord::as_str),
+            transport = self.is_tunnel.then_some("tunnel"),
             "{event}"
         );
     }

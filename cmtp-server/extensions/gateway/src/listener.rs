@@ -2,7 +2,7 @@
 //!
 //! This file accepts connections, makes the TLS handshake, and stops gracefully. [`frontend`] passes each
 //! request to the site of its host name. [`tls`] gets the certificates from files, from [`acme`] or
-//! from [`self_signed`].
+//! from [`self_signed`]. [`tunnel`] passes a connection on to the node's QUIC.
 
 pub mod acme;
 pub mod certificate;
@@ -16,6 +16,7 @@ mod proxy_protocol;
 mod renewal;
 pub mod self_signed;
 pub mod tls;
+pub mod tunnel;
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -38,12 +39,14 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::access_log;
 use crate::listener::certificates::{ACME, HTTP2};
 use crate::listener::frontend::{ConnectionInfo, Frontend};
 use crate::listener::proxy_protocol::Header;
+use crate::listener::tunnel::Handover;
 use crate::users::rejections::Rejections;
 
 /// Listens on a TCP address. `[::]` stands for all addresses, also on a machine without IPv6.
@@ -135,13 +138,14 @@ impl Frontend {
             }
             let door = Arc::clone(self);
             let tls = if self.certificates.is_plain() { None } else { Some(tls.clone()) };
+            let mut in_listener = Some(connections.token());
             // Boxed, because the task would have two copies of this large future.
-            Some(connections.track_future(Box::pin(async move {
+            Some(Box::pin(async move {
                 door.metrics.connections.inc();
-                door.serve_socket(stream, peer, tls).await;
+                door.serve_socket(stream, peer, tls, &mut in_listener).await;
                 door.metrics.connections.dec();
                 drop(share);
-            })))
+            }))
         };
         accept_loop(|| listener.accept(), CONNECTIONS_MAX, AtLimit::Reject, start).await
     }
@@ -162,6 +166,7 @@ impl Frontend {
         mut stream: TcpStream,
         peer: IpAddr,
         tls: Option<TlsAcceptor>,
+        in_listener: &mut Option<TaskTrackerToken>,
     ) {
         set_options(&stream);
         let balancers = self.sites.balancers();
@@ -179,12 +184,14 @@ impl Frontend {
             _ => (peer, None),
         };
         let rejections = Rejections::default();
+        let handover = Handover::default();
         let connection = ConnectionInfo {
             peer,
             has_tls: tls.is_some(),
             header,
             rejections: rejections.clone(),
             conduct: Arc::default(),
+            handover: handover.clone(),
         };
         let door = Arc::clone(self);
         let router = Router::new().fallback(move |request| door.respond(connection, request));
@@ -204,7 +211,7 @@ impl Frontend {
         };
         let serving = async {
             tokio::select! {
-                () = self.serve_connection(stream, address, tls, http) => {}
+                () = self.serve_connection(stream, address, tls, http, &handover, in_listener) => {}
                 () = rejections.stalled() => self.reject(&format!(
                     "closed a connection from {address}, which has no credentials and does not read its responses"
                 )),
@@ -236,6 +243,8 @@ impl Frontend {
         address: IpAddr,
         tls: Option<TlsAcceptor>,
         http: HttpConnection<'_>,
+        handover: &Handover,
+        in_listener: &mut Option<TaskTrackerToken>,
     ) {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let mut first = [0; proxy_protocol::START_MAX];
@@ -252,7 +261,11 @@ impl Frontend {
             ));
         }
         let end = match tls {
-            None => http.serve(&mut stream).await,
+            None => {
+                let end = http.serve(&mut stream).await;
+                handover.serve(&mut stream, in_listener).await;
+                end
+            }
             Some(tls) => {
                 let handshake = timeout_at(deadline, async {
                     reject_plain_http(&mut stream, first).await?;
@@ -264,7 +277,11 @@ impl Frontend {
                     }
                     // RFC 8737 section 3: the handshake is the whole response.
                     Some(Ok(Ok(tls))) if tls.get_ref().1.alpn_protocol() == Some(ACME) => return,
-                    Some(Ok(Ok(tls))) => http.serve(tls).await,
+                    Some(Ok(Ok(mut tls))) => {
+                        let end = http.serve(&mut tls).await;
+                        handover.serve(&mut tls, in_listener).await;
+                        end
+                    }
                     // A load balancer's health check closes the connection without a handshake.
                     Some(Ok(Err(error))) if error.kind() == io::ErrorKind::InvalidData => {
                         let cause = handshake_failure(&error);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::{hkdf, hmac, rand};
+use cmtp_base::tunnel::configure_transport;
 use cmtp_codec::SignatureError;
 use cmtp_server_core::pipeline::fault::code;
 use cmtp_server_core::pipeline::unauthenticated::refusals::Reason;
@@ -13,6 +14,7 @@ use cmtp_server_core::quic::connection;
 use cmtp_server_core::quic::fair_queue::FairQueue;
 use cmtp_server_core::quic::gate::Gate;
 use cmtp_server_core::quic::state::window;
+use cmtp_server_core::transport::Transport;
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_spec::{CloseCode, binding, limits};
 use futures::future::BoxFuture;
@@ -76,8 +78,8 @@ impl Entrance {
     ) -> Result<Listener, ListenError> {
         let Self { node, gate, resumption } = self;
         let keys = node.pipeline().iam.keys.get();
-        let config = server_config(&keys, &node, &resumption)?;
-        let crowded = crowded(&config, &node);
+        let config = server_config(&keys, &node, &resumption, Transport::Udp)?;
+        let crowded = crowded(&config, &node, Transport::Udp);
         let own = resetting(|purpose| keys.derived(purpose), epoch);
         let endpoint =
             Endpoint::new_with_abstract_socket(own, Some(config), socket, Arc::new(TokioRuntime));
@@ -179,7 +181,8 @@ impl Listener {
                 match timeout(pipeline.limits.header_timeout, connecting).await {
                     Ok(Ok(connection)) => {
                         slot.end_handshake();
-                        connection::serve(pipeline, connection, queue, certified).await;
+                        connection::serve(pipeline, connection, Transport::Udp, queue, certified)
+                            .await;
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "handshake failed");
@@ -198,10 +201,11 @@ impl Listener {
     fn renew(&self, keys: &NodeKeys) -> Option<Arc<ServerConfig>> {
         // A resumed session would still use the old certificate, so invalidate all tickets.
         let resumption = self.resumption.with_new_ticket_key();
-        let config = resumption.and_then(|resumption| server_config(keys, &self.node, &resumption));
+        let config = resumption
+            .and_then(|resumption| server_config(keys, &self.node, &resumption, Transport::Udp));
         let error = |error: &_| tracing::error!(%error, "cannot renew the TLS certificate; new connections get the old one");
         let config = config.inspect_err(error).ok()?;
-        let crowded = crowded(&config, &self.node);
+        let crowded = crowded(&config, &self.node, Transport::Udp);
         self.endpoint.set_server_config(Some(config));
         Some(crowded)
     }
@@ -220,10 +224,10 @@ impl Listener {
         left
     }
 
-    /// Closes all connections, and waits until the peers have been notified.
+    /// Closes all connections and the node's tunnels, and waits until the peers have been notified.
     pub async fn close(&self) {
         close_now(self);
-        self.endpoint.wait_idle().await;
+        tokio::join!(self.endpoint.wait_idle(), self.node.tunnels.close());
     }
 }
 
@@ -295,7 +299,7 @@ pub fn enlarge_buffers(socket: &UdpSocket) {
 }
 
 /// Returns the reason under which a failed handshake is counted.
-fn failure_reason(error: &ConnectionError) -> Reason {
+pub(super) fn failure_reason(error: &ConnectionError) -> Reason {
     match error {
         ConnectionError::TransportError(error)
             if error.code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
@@ -306,10 +310,11 @@ fn failure_reason(error: &ConnectionError) -> Reason {
     }
 }
 
-fn server_config(
+pub(super) fn server_config(
     keys: &NodeKeys,
     node: &Node,
     resumption: &Resumption,
+    transport: Transport,
 ) -> Result<ServerConfig, ListenError> {
     let limits = &node.pipeline().limits;
     let pkcs8 = PrivatePkcs8KeyDer::from(keys.tls_pkcs8()?);
@@ -323,14 +328,18 @@ fn server_config(
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(pkcs8))?;
     // [QUI-1] Both sides MUST negotiate the ALPN `cmtp/0`, or `cmtp-peer/0` for a link.
-    tls.alpn_protocols = [binding::ALPN, binding::PEER_ALPN].map(Vec::from).into();
+    tls.alpn_protocols = match transport {
+        Transport::Udp => [binding::ALPN, binding::PEER_ALPN].map(Vec::from).into(),
+        // Links between nodes use no tunnels.
+        Transport::Tunnel => vec![binding::ALPN.into()],
+    };
     // [QUI-2] 0-RTT data MUST NOT be accepted.
     tls.max_early_data_size = 0;
     tls.ticketer = Arc::clone(&resumption.ticketer);
     let crypto = Arc::new(QuicServerConfig::try_from(tls)?);
     let mut config = ServerConfig::new(crypto, resumption.token_key.clone());
     config.validation_token_config(resumption.address_tokens());
-    config.transport_config(Arc::new(transport(node)));
+    config.transport_config(Arc::new(transport_config(node, transport)));
     // Attempts are queued only until the accept loop takes them, and it never waits for a peer.
     config.max_incoming(usize::try_from(limits.handshakes_max).unwrap_or(usize::MAX));
     config.incoming_buffer_size(INCOMING_BUFFER);
@@ -340,9 +349,13 @@ fn server_config(
 
 /// Adapts `config` for an address with many connections: one request stream until a token is
 /// accepted.
-fn crowded(config: &ServerConfig, node: &Node) -> Arc<ServerConfig> {
+pub(super) fn crowded(
+    config: &ServerConfig,
+    node: &Node,
+    transport: Transport,
+) -> Arc<ServerConfig> {
     let mut config = config.clone();
-    let mut transport = transport(node);
+    let mut transport = transport_config(node, transport);
     transport.max_concurrent_bidi_streams(VarInt::from(1_u32));
     config.transport_config(Arc::new(transport));
     Arc::new(config)
@@ -354,7 +367,7 @@ fn crowded(config: &ServerConfig, node: &Node) -> Arc<ServerConfig> {
 /// [IDY-10] Tickets and address tokens hold only TLS session keys, an IP address and a time.
 /// Neither identifies a caller.
 #[derive(Clone)]
-struct Resumption {
+pub(super) struct Resumption {
     /// Clients store their sessions in tickets, so sessions use no memory on the node.
     ticketer: Arc<dyn ProducesTickets>,
     token_key: Arc<hkdf::Prk>,
@@ -362,7 +375,7 @@ struct Resumption {
 }
 
 impl Resumption {
-    fn new() -> Result<Self, ListenError> {
+    pub(super) fn new() -> Result<Self, ListenError> {
         let mut secret = [0; 32];
         rand::fill(&mut secret).map_err(|_no_entropy| SignatureError::Mismatch)?;
         let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(&secret);
@@ -407,7 +420,7 @@ pub fn resetting(derived: impl Fn(&str) -> [u8; 32], epoch: Option<u64>) -> Endp
     config
 }
 
-fn transport(node: &Node) -> TransportConfig {
+fn transport_config(node: &Node, kind: Transport) -> TransportConfig {
     let limits = &node.pipeline().limits;
     let mut transport = cmtp_base::quic_transport();
     // [LIM-4] At most `request-streams` request streams are open at a time.
@@ -416,6 +429,11 @@ fn transport(node: &Node) -> TransportConfig {
     transport.max_concurrent_bidi_streams(window(streams));
     transport.max_concurrent_uni_streams(VarInt::from(CLIENT_UNI_STREAMS));
     transport.max_idle_timeout(IdleTimeout::try_from(limits.idle_timeout).ok());
+    if kind == Transport::Tunnel {
+        configure_transport(&mut transport);
+        // [TUN-15] A browser delays the timers of a hidden tab.
+        transport.keep_alive_interval(Some(limits.idle_timeout / 3));
+    }
     if node.is_member() {
         // [CLU-28] A client should leave a dead member soon, because the others go on.
         let idle = limits.idle_timeout.min(MEMBER_IDLE_TIMEOUT);

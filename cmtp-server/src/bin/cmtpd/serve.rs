@@ -60,6 +60,7 @@ use crate::{address_file, log_filter, owner, service_manager};
 ///   cmtpd serve
 ///   cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443
 ///   cmtpd serve --api orders=http://127.0.0.1:8080 --https api.example.com --acme
+///   cmtpd serve --https node.example.com --acme --tunnel
 ///   cmtpd serve --config cmtpd.toml --http 127.0.0.1:9433
 ///   cmtpd serve --listen 0.0.0.0:4433 --data /var/lib/cmtpd --log json --access-log
 ///   cmtpd serve --bus nats://127.0.0.1:4222 --config cmtpd.toml

@@ -20,9 +20,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access_log;
+use crate::in_process::Current;
 use crate::listener::certificates::Certificates;
 use crate::listener::metrics::Metrics;
 use crate::listener::proxy_protocol::Header;
+use crate::listener::tunnel::{self, Handover, no_tunnel};
 use crate::site::{AuthState, Site, Visit};
 use crate::users::cors::Cors;
 use crate::users::forwarded::{Balancers, ClientInfo};
@@ -35,6 +37,13 @@ use crate::users::strangers::{AllApis, Conduct, KeyCheck, Stranger, Strangers};
 pub trait Sites: Debug + Send + Sync {
     /// Returns the site for the value of a `Host` header.
     fn find(&self, host: Option<&str>) -> Result<Host, Problem>;
+
+    /// Returns the node that a tunnel reaches under this `Host`.
+    ///
+    /// [TUN-10] The console's port and a shared door have no tunnel.
+    fn find_node(&self, _host: Option<&str>) -> Result<Arc<Current>, Problem> {
+        Err(no_tunnel())
+    }
 
     fn all(&self) -> Vec<Arc<Site>>;
 
@@ -60,6 +69,12 @@ pub trait Sites: Debug + Send + Sync {
 pub enum Host {
     Api(Arc<Site>),
     Console(Arc<dyn ConsoleSite>),
+}
+
+/// The part of a listener that responds to a request.
+enum Destination {
+    Site(Host),
+    Tunnel(Arc<Current>),
 }
 
 /// The console, as a listener sees it. It responds by itself, and forwards nothing to an API.
@@ -108,6 +123,7 @@ pub(super) struct ConnectionInfo {
     pub(super) header: Option<Header>,
     pub(super) rejections: Rejections,
     pub(super) conduct: Arc<Conduct>,
+    pub(super) handover: Handover,
 }
 
 impl Frontend {
@@ -176,7 +192,7 @@ impl Frontend {
         mut request: Request,
     ) -> Response {
         let client = connection.client(request.headers_mut(), &self.sites.balancers());
-        let ConnectionInfo { has_tls, header, rejections, conduct, .. } = connection;
+        let ConnectionInfo { has_tls, header, rejections, conduct, handover, .. } = connection;
         let stranger = Stranger {
             all: &self.strangers,
             apis: &*self,
@@ -212,14 +228,26 @@ impl Frontend {
             Some(Header::Missing) => Err(no_proxy_header(client.ip)),
             // The connection is older than the reload that has ended plain HTTP.
             _ if !has_tls && !self.certificates.is_plain() => Err(needs_tls()),
-            _ => self.sites.find(host),
+            _ if request.uri().path() == binding::TUNNEL_PATH => {
+                self.sites.find_node(host).map(Destination::Tunnel)
+            }
+            _ => self.sites.find(host).map(Destination::Site),
         };
+        let mut opened = None;
         let (result, cors) = match site {
-            Ok(Host::Console(console)) => {
+            Ok(Destination::Tunnel(current)) => {
+                let upgraded = tunnel::upgrade(&request, client, &current);
+                let response = upgraded.map(|(response, tunnel)| {
+                    opened = Some(tunnel);
+                    response
+                });
+                (response, Cors::Off)
+            }
+            Ok(Destination::Site(Host::Console(console))) => {
                 visit.line.set_api(binding::CONSOLE_API);
                 (console.respond(request, &mut visit).await, Cors::Off)
             }
-            Ok(Host::Api(site)) => {
+            Ok(Destination::Site(Host::Api(site))) => {
                 if let Some(api) = site.gateway.api_name() {
                     visit.line.set_api(api.as_str());
                 }
@@ -235,6 +263,10 @@ impl Frontend {
         access_log::set_result(&mut line, &result);
         let is_rejected = result.is_err();
         let mut response = respond(&responder, &self.errors, result);
+        if let Some(tunnel) = opened.filter(|_| !is_rejected) {
+            handover.put(tunnel, line);
+            return response;
+        }
         if is_rejected && response.status() == StatusCode::UNAUTHORIZED {
             if let Some(realm) = realm {
                 realm.offer(response.headers_mut());

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_server_node::listeners::connection_ids::ID_LENGTH;
+use cmtp_server_node::listeners::leased_socket::LeasedSocket;
 use cmtp_server_node::listeners::quic::{
     Entrance, ListenError, close_now, enlarge_buffers, resetting, sockets,
 };
@@ -101,17 +102,19 @@ impl ClientPort {
         let Self { socket, mut duty, members, hub, refusing } = self;
         enlarge_buffers(&socket);
         let socket = TokioRuntime.wrap_udp_socket(socket).map_err(ListenError::Socket)?;
-        let lend = |hub, replay, fence| EpochSocket::new(Arc::clone(&socket), hub, replay, fence);
+        let lend = |hub, replay| EpochSocket::new(Arc::clone(&socket), hub, replay);
         let mut recent = RecentClients::default();
         loop {
             let current = duty.borrow_and_update().clone();
             let changed = duty.changed();
             let changed = match current {
                 Duty::Serve(entrance, epoch) => {
-                    let lent = lend(hub.clone(), recent.take(), Some(epoch.clone()));
-                    let listener = entrance.listen(lent.clone(), Some(epoch.number()))?;
+                    let lent = lend(hub.clone(), recent.take());
+                    let leased = LeasedSocket::new(lent.clone(), Some(epoch.clone()));
+                    let listener = entrance.listen(leased.clone(), Some(epoch.number()))?;
                     let changed = until(changed, listener.run()).await;
                     close_now(&listener);
+                    leased.release();
                     lent.release();
                     changed
                 }
@@ -120,7 +123,7 @@ impl ClientPort {
                 }
                 Duty::Hold => changed.await,
                 Duty::Refuse => {
-                    let lent = lend(None, Vec::new(), None);
+                    let lent = lend(None, Vec::new());
                     let endpoint = endpoint(EndpointConfig::default(), &refusing, &lent)?;
                     let changed = until(changed, refuse(&endpoint)).await;
                     lent.release();
@@ -128,7 +131,7 @@ impl ClientPort {
                 }
                 Duty::Stop(keys) => {
                     let config = resetting(|purpose| keys.derived(purpose), Some(u64::MAX));
-                    let endpoint = endpoint(config, &refusing, &lend(None, recent.take(), None))?;
+                    let endpoint = endpoint(config, &refusing, &lend(None, recent.take()))?;
                     until(sleep(LAST_DATAGRAMS), refuse(&endpoint)).await;
                     return Ok(());
                 }

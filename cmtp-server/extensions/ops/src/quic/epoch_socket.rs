@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use cmtp_server_store::cluster::Epoch;
 use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -20,8 +19,6 @@ pub(super) struct EpochSocket {
     hub: Option<Arc<RelayHub>>,
     /// Datagrams to deliver before any others.
     replay: Mutex<Vec<Datagram>>,
-    /// While set, datagrams are sent only under this epoch's lease.
-    fence: Mutex<Option<Epoch>>,
     is_reading: AtomicBool,
     /// Whether relayed datagrams come first in the next read, so that neither source starves.
     is_relay_next: AtomicBool,
@@ -32,17 +29,15 @@ impl EpochSocket {
         socket: Arc<dyn AsyncUdpSocket>,
         hub: Option<Arc<RelayHub>>,
         replay: Vec<Datagram>,
-        fence: Option<Epoch>,
     ) -> Arc<Self> {
-        let (replay, fence) = (Mutex::new(replay), Mutex::new(fence));
+        let replay = Mutex::new(replay);
         let (is_reading, is_relay_next) = (AtomicBool::new(true), AtomicBool::new(false));
-        Arc::new(Self { socket, hub, replay, fence, is_reading, is_relay_next })
+        Arc::new(Self { socket, hub, replay, is_reading, is_relay_next })
     }
 
-    /// Leaves new datagrams to the socket's next user, and lets the endpoint announce its close.
+    /// Leaves new datagrams to the socket's next user.
     pub(super) fn release(&self) {
         self.is_reading.store(false, Ordering::Relaxed);
-        self.fence.lock().take();
     }
 
     /// Fills `buffers` with replayed and relayed datagrams, and returns their number.
@@ -77,11 +72,6 @@ impl AsyncUdpSocket for EpochSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        // [CLU-11] Not everything waits for a commit: a recorded response does not, nor does the
-        // rejection of a token. If the lease returns, QUIC sends the dropped datagrams again.
-        if self.fence.lock().as_ref().is_some_and(|epoch| !epoch.has_lease()) {
-            return Ok(());
-        }
         let size = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         let payloads = transmit.contents.chunks(size);
         match &self.hub {

@@ -10,6 +10,7 @@ use cmtp_client::text;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::{Https, prepare_apis};
 use cmtp_server::{Config, ConsoleSettings, HttpsSettings, Node};
+use cmtp_server_core::config::has_tunnel;
 use cmtp_server_gateway::listener::bind;
 use futures::future::OptionFuture;
 use tokio::net::TcpListener;
@@ -30,6 +31,12 @@ pub(super) struct HttpsFlags {
     /// api-key add`. The value `off` overrides `[https]` and `console` in the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
+    /// Accept signed calls through a WebSocket on the HTTPS listener, for networks without UDP and for web pages.
+    ///
+    /// Everyone who reaches the listener can then log in and use the permits of your policies, as on the UDP
+    /// port. With this flag, --https needs no API. It is the same as `tunnel = true` under `[https]`.
+    #[arg(long)]
+    tunnel: bool,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
     ///
     /// This accepts the certificate authority's terms. It must reach the listener on port 443.
@@ -113,11 +120,17 @@ impl HttpsFlags {
         }
         config.console = self.console.clone().or(config.console.take());
         let has_console_host = self.console.as_ref().is_some_and(|it| it.host().is_some());
+        if self.tunnel {
+            let has_listener = config.https.is_some() || !self.https.is_empty();
+            ensure!(has_listener, "--tunnel needs the HTTPS listener; add --https HOST");
+            config.https.get_or_insert_default().tunnel = true;
+        }
         let mut ports = Vec::new();
         for public in &self.https {
             let Public::Host { api, host, port } = public else {
                 ensure!(self.https.len() == 1, "--https off can't be combined with a host name");
                 ensure!(!has_console_host, "{CONSOLE_HOST}; remove --https off");
+                ensure!(!self.tunnel, "--tunnel needs the HTTPS listener; remove --https off");
                 config.https = None;
                 return Ok(());
             };
@@ -222,6 +235,12 @@ impl Serving {
             } else if config.fleet.is_none() && !config.api_key_file(&api).path().exists() {
                 note(format_args!("  create an API key: cmtpd api-key add NAME --for {api}"));
             }
+        }
+        if has_tunnel(config) {
+            note(format_args!(
+                "serving signed calls through tunnels on TCP port {}",
+                address.port()
+            ));
         }
         if let Some(file) = Https::self_signed(config) {
             note(owner::with_named_paths(format!(
