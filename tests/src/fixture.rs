@@ -24,7 +24,15 @@ impl Fixture {
 
     /// Like [`Fixture::start`], with these arguments for `cmtpd grant`.
     pub fn with_grant(config: &str, grant: &[&str]) -> Self {
-        let node = Node::start(config);
+        Self::of(Node::start(config), grant)
+    }
+
+    /// Like [`Fixture::start`], with [`Node::start_with_tunnel`].
+    pub fn with_tunnel(config: &str) -> Self {
+        Self::of(Node::start_with_tunnel(config), &full_access())
+    }
+
+    fn of(node: Node, grant: &[&str]) -> Self {
         let home = Home::new();
         let token = node.grant(&home.did, grant);
         Self { node, home, token }

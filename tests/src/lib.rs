@@ -30,6 +30,7 @@ pub mod readers;
 pub mod session;
 pub mod shared_door;
 mod size;
+pub mod tunnel;
 mod typing;
 mod verdict;
 mod volume;
@@ -56,6 +57,7 @@ pub use crate::fixture::Fixture;
 pub use crate::kill_point::KillPoint;
 pub use crate::nats::round_trip;
 pub use crate::size::{is_full_size, size, size_from};
+use crate::tunnel::Setup;
 pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
 
@@ -77,6 +79,8 @@ pub struct Node {
     _folder: Option<TempDir>,
     wrapper: Vec<String>,
     capture: Arc<Capture>,
+    /// Set if the node's address also leads to a tunnel.
+    tunnel: Option<Setup>,
 }
 
 impl Node {
@@ -86,6 +90,18 @@ impl Node {
     /// If the node does not start. Its stderr is in the test's output.
     pub fn start(config: &str) -> Self {
         Self::start_wrapped(config, &[])
+    }
+
+    /// Like [`Node::start`], with a tunnel on the TCP port that has the number of the UDP port. See [`tunnel`].
+    ///
+    /// # Panics
+    /// If the node does not come up.
+    pub fn start_with_tunnel(config: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let mut node = Self::stopped(folder.path());
+        node._folder = Some(folder);
+        node.tunnel = Some(Setup::default());
+        node.started(config, &format!("127.0.0.1:{}", reserve_port()), Vec::new())
     }
 
     /// Like [`Node::start`], with a command prefix such as [`CONTRACT_PRIORITY`].
@@ -210,6 +226,11 @@ impl Node {
 
     /// Returns the process, its address and its DID, or `None` if it exits before it listens.
     fn spawn(&self, listen: &str) -> Option<(Child, String, String)> {
+        let listen: &str = match listen.strip_suffix(":0").filter(|_| self.tunnel.is_some()) {
+            Some(host) => &format!("{host}:{}", reserve_port()),
+            None => listen,
+        };
+        self.configure_tunnel(listen);
         let mut command = match self.wrapper.split_first() {
             None => Command::new(&self.program),
             Some((wrapper, arguments)) => {
@@ -225,6 +246,7 @@ impl Node {
             .arg(self.data.join("cmtpd.toml"))
             .arg("--data")
             .arg(&self.data)
+            .env_remove(tunnel::TRANSPORT)
             .stdout(Stdio::piped())
             .spawn()
             .expect("cmtpd starts");
@@ -238,6 +260,13 @@ impl Node {
         let address = words.nth(3).expect("an address").to_owned();
         let did = words.nth(1).expect("a DID").to_owned();
         Some((child, address, did))
+    }
+
+    /// A test may have replaced the file since the last call.
+    fn configure_tunnel(&self, listen: &str) {
+        if let Some(tunnel) = &self.tunnel {
+            tunnel.apply(&self.data.join("cmtpd.toml"), listen);
+        }
     }
 
     fn child(&self) -> MutexGuard<'_, Option<Child>> {
@@ -261,6 +290,7 @@ impl Node {
             _folder: None,
             wrapper: Vec::new(),
             capture: Arc::default(),
+            tunnel: tunnel::is_forced().then(Setup::default),
         }
     }
 
@@ -289,6 +319,9 @@ impl Node {
             // A later reader would wait for the queues of a stopped process.
             self.capture.await_lines();
             self.capture.await_entries();
+        }
+        if name == "HUP" {
+            self.configure_tunnel(&self.address);
         }
         signal(self.id(), name);
     }
@@ -347,7 +380,11 @@ impl Node {
         if arguments.first() == Some(&"journal") || arguments.contains(&"--dry-run") {
             self.capture.await_entries();
         }
+        if arguments.first() == Some(&"reload") {
+            self.configure_tunnel(&self.address);
+        }
         Command::new(&self.program)
+            .env_remove(tunnel::TRANSPORT)
             .args(arguments)
             .arg("--data")
             .arg(&self.data)

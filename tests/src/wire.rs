@@ -115,7 +115,7 @@ impl Wire {
         Ok(Self::over(endpoint, connection).await)
     }
 
-    async fn over(endpoint: Endpoint, connection: Connection) -> Self {
+    pub(crate) async fn over(endpoint: Endpoint, connection: Connection) -> Self {
         let mut exporter = [0; 32];
         connection
             .export_keying_material(&mut exporter, binding::EXPORTER_LABEL_AUTH.as_bytes(), &[])

@@ -79,6 +79,7 @@ mod tamper;
 mod teams;
 mod terminal;
 mod tls_files;
+mod tunnel;
 mod unlock;
 mod users;
 mod verdicts;
