@@ -23,6 +23,10 @@ config: ""
 # Unless there is a default.cedar, the chart adds one that permits the operator's commands and granted tokens.
 policies: {}
 
+# Whether callers who sign can reach the nodes through the HTTPS listener, as web pages and callers without UDP must.
+# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/guides/tunnels.md.
+tunnel: false
+
 # Names of existing Secrets. Every pod mounts each at /run/secrets/NAME.
 secrets: []
 
@@ -39,6 +43,8 @@ fleet:
   serviceAccountName: ""
   # The job retires a node that has been stopped for this long, such as 12h, or never. Default: 35d.
   retireAfter: ""
+  # Whether callers who sign can reach the nodes over UDP, through service.quic.
+  udp: false
 
 # Name of an existing Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
 # After you change the Secret, run `kubectl rollout restart` on the StatefulSet.
@@ -85,7 +91,8 @@ service:
     annotations: {}
     # Further fields, such as loadBalancerClass, loadBalancerSourceRanges or externalTrafficPolicy.
     spec: {}
-  # For callers who sign, except in a fleet. Anyone who reaches it can open a session, unless `session.open` is false.
+  # For callers who sign. Anyone who reaches it can open a session, unless `session.open` is false.
+  # A fleet has it only with fleet.udp.
   quic:
     type: ClusterIP
     labels: {}

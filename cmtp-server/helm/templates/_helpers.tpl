@@ -25,6 +25,11 @@ annotations: {{ toJson . }}
 {{- if and .Values.maintenance (kindIs "bool" .Values.maintenance) }}yes{{ end }}
 {{- end }}
 
+{{/* Nothing, unless callers reach the nodes over UDP. */}}
+{{- define "cmtpd.hasUdp" -}}
+{{- if or (ne .Values.mode "fleet") .Values.fleet.udp }}yes{{ end }}
+{{- end }}
+
 {{/* Nothing, unless load balancers reach a pod only through the machine that it runs on. */}}
 {{- define "cmtpd.isLocal" -}}
 {{- if and (ne .type "ClusterIP") (ne ((.spec).externalTrafficPolicy | default "Local") "Cluster") }}yes{{ end }}

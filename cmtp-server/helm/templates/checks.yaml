@@ -37,6 +37,10 @@
 {{- end }}
 {{- end }}
 
+{{- if and .Values.tunnel (not (hasKey $config "https")) }}
+{{- fail "config: tunnel needs the table [https]" }}
+{{- end }}
+
 {{- /* The Services, the disruption budget and the network policy select pods by these labels. */}}
 {{- range list .Values.commonLabels .Values.podLabels (.Values.job).podLabels (.Values.hook).podLabels }}
 {{- range $label, $_ := pick (. | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}

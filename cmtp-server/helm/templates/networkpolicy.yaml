@@ -6,7 +6,8 @@
 {{- if eq .Values.mode "fleet" }}
 {{- $job := dict "app.kubernetes.io/name" "cmtpd-maintain" "app.kubernetes.io/instance" (include "cmtpd.name" .) }}
 {{- $monitors = append $monitors (dict "podSelector" (dict "matchLabels" $job)) }}
-{{- else }}
+{{- end }}
+{{- if include "cmtpd.hasUdp" . }}
 {{- $ports = append $ports (dict "protocol" "UDP" "port" 4433) }}
 {{- end -}}
 apiVersion: networking.k8s.io/v1

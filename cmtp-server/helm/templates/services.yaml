@@ -5,8 +5,7 @@
 
 {{- $quic := dict "name" "quic" "protocol" "UDP" "port" 4433 "targetPort" "quic" }}
 {{- $services := dict }}
-{{- /* A signed request is addressed to one node. */}}
-{{- if ne .Values.mode "fleet" }}
+{{- if include "cmtpd.hasUdp" . }}
 {{- $_ := set $services (printf "%s-quic" $name) (dict "port" $quic "values" .Values.service.quic) }}
 {{- end }}
 {{- /* Followers reject HTTPS calls, and a Service can't tell them from the leader. */}}

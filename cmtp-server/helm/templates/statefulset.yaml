@@ -1,5 +1,6 @@
 {{- $cluster := eq .Values.mode "cluster" }}
 {{- $fleet := eq .Values.mode "fleet" }}
+{{- $udp := include "cmtpd.hasUdp" . }}
 {{- $https := include "cmtpd.httpsPort" . }}
 {{- $name := include "cmtpd.name" . }}
 {{- $pod := include "cmtpd.podValues" (list . "node") | fromJson }}
@@ -75,8 +76,11 @@ spec:
           command: [cmtpd, serve]
           {{- end }}
           args:
-            - --listen={{ $fleet | ternary "127.0.0.1" "0.0.0.0" }}:4433
+            - --listen={{ empty $udp | ternary "127.0.0.1" "0.0.0.0" }}:4433
             - --http=0.0.0.0:9433
+            {{- if .Values.tunnel }}
+            - --tunnel
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ . | toJson }}
             {{- end }}
@@ -104,7 +108,7 @@ spec:
             - {{ . | toJson }}
             {{- end }}
           ports:
-            {{- if not $fleet }}
+            {{- if $udp }}
             - {name: quic, protocol: UDP, containerPort: 4433}
             {{- end }}
             - {name: metrics, containerPort: 9433}

@@ -72,6 +72,26 @@ class Values(unittest.TestCase):
                 self.assertIn(volume, pod["spec"]["volumes"])
                 self.assertIn(mount, container(pod)["volumeMounts"])
 
+    def test_signed_calls_reach_the_nodes_only_as_the_values_say(self):
+        udp, tunnel = {"fleet": {"udp": True}}, {"tunnel": True}
+        for values, has_udp, has_tunnel in [
+            ([VALUES], True, False),
+            ([VALUES, tunnel], True, True),
+            ([VALUES, CLUSTER, tunnel], True, True),
+            ([FLEET], False, False),
+            ([FLEET, tunnel], False, True),
+            ([FLEET, udp], True, False),
+        ]:
+            with self.subTest(values[1:]):
+                objects = render(*values, {"networkPolicy": {"enabled": True}})
+                node = container(objects["StatefulSet/api"]["spec"]["template"])
+                self.assertEqual("--tunnel" in node["args"], has_tunnel)
+                self.assertIn(f"--listen={'0.0.0.0' if has_udp else '127.0.0.1'}:4433", node["args"])
+                self.assertEqual("Service/api-quic" in objects, has_udp)
+                self.assertEqual(any(it["name"] == "quic" for it in node["ports"]), has_udp)
+                allowed = objects["NetworkPolicy/api"]["spec"]["ingress"][0]["ports"]
+                self.assertEqual({"protocol": "UDP", "port": 4433} in allowed, has_udp)
+
     def test_the_job_starts_a_fleet_only_after_the_installation(self):
         # [FLT-18]
         [variable] = container(pods()["job"])["env"]
@@ -203,6 +223,7 @@ class Values(unittest.TestCase):
             ([without_tls(VALUES), INGRESS, "service: {https: {spec: {externalIPs: [10.0.0.1]}}}"], "without encryption"),
             ([FLEET, "job: {podLabels: {app.kubernetes.io/name: cmtpd}}"], "the chart sets it"),
             ([FLEET, "fleet: {retireAfter: '35'}"], "retireAfter"),
+            (["{image: {repository: cmtpd}, tunnel: true}"], "tunnel needs the table"),
             ([FLEET, "job: {replicas: 2}"], "replicas"),
             ([FLEET, "envSecret: api-fleet"], "every node would have it"),
             ([FLEET, "extraVolumes: [{name: a, secret: {secretName: api-fleet}}]"], "every node would have it"),
