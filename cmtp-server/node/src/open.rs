@@ -238,7 +238,7 @@ impl Node {
             journal: journal.follow(),
         };
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
-        let backends = Backends { local: Local::open(shared, services), bus };
+        let backends = Backends { local: Local::open(shared, services, config), bus };
         let Prepared { live, services } = live(config, &backends, issuers, &keys)?;
         let (route_services, monitored) = watch::channel(Arc::new(services));
         log_websocket_apis(config);
@@ -267,10 +267,14 @@ impl Node {
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
         let inner_calls = InnerCalls::default();
         inner_calls.start_if_needed(config, &pipeline, backends.bus.as_ref());
+        let archiving = Archiving::open(config, &pipeline, &monitor)?;
+        if let Some(fleet) = archiving.as_ref().and_then(|it| it.fleet.as_ref()) {
+            backends.local.membership.get_or_init(|| Arc::clone(fleet));
+        }
         Ok(Self {
             inner_calls,
             tunnels: Tunnels::new(config, pipeline.limits.clone()),
-            archiving: Archiving::open(config, &pipeline, &monitor)?,
+            archiving,
             pipeline,
             changing: tokio::sync::Mutex::default(),
             postponed: parking_lot::Mutex::default(),

@@ -1,6 +1,7 @@
 //! The opening of the services that routes lead to, and the order of the route table.
 
 mod discovery;
+mod fleet;
 pub(crate) mod local;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{JournalMode, binding, limits};
 
 use crate::routes::discovery::Discovery;
+use crate::routes::fleet::{Checkpoints, NotInFleet};
 use crate::routes::local::{BuiltIns, Local};
 
 /// The services that were opened for one route table. A reload replaces them.
@@ -186,17 +188,28 @@ fn own_routes(
     let team = |role| Adapter::of(team.clone(), role);
     let sessions = Adapter::of(sessions.clone(), Role::Repeatable);
     let operator = Adapter::of(operator.clone(), Role::Operator);
-    let log = Endpoint::of(log.clone(), Role::Plain, "");
+    let is_in_fleet = config.fleet.is_some();
+    let log = match is_in_fleet {
+        true => {
+            let membership = Arc::clone(&local.membership);
+            Endpoint::of(Checkpoints { log: log.clone(), membership }, Role::Plain, "")
+        }
+        false => Endpoint::of(log.clone(), Role::Plain, ""),
+    };
+    let invitations = |role| match is_in_fleet {
+        true => NotInFleet::endpoint("invitations", role),
+        false => team(role),
+    };
     // These come first so that no configured route can redirect them. Most of them skip the
     // scope and policy checks, which is safe only for the node's own services.
     let mut own = vec![
         // [TEM-1] A node MUST serve these itself.
         (binding::TEAM_LIST, team(Role::Operator), mode),
         (binding::TEAM_ADD, team(Role::Repeatable), JournalMode::WAL),
-        (binding::TEAM_INVITE, team(Role::Repeatable), JournalMode::WAL),
+        (binding::TEAM_INVITE, invitations(Role::Repeatable), JournalMode::WAL),
         (binding::TEAM_REMOVE, team(Role::Repeatable), JournalMode::WAL),
         // [LOG-19] A restore revives used invitations, so a join waits like any other write.
-        (binding::SESSION_JOIN, team(Role::Plain), JournalMode::WAL),
+        (binding::SESSION_JOIN, invitations(Role::Plain), JournalMode::WAL),
         (binding::SESSION_PATTERN, sessions.clone(), JournalMode::WAL),
         (SESSION_WRITES, sessions, JournalMode::WAL),
         (binding::LOG_CHECKPOINT, log, mode),

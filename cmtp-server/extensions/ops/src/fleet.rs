@@ -215,6 +215,9 @@ pub enum FleetError {
         "a node decides on a call before the API names the user {0}, so only the API can block them"
     )]
     UserOfApi(String),
+    /// The DID to block is that of a node.
+    #[error("{0} is a node of the fleet; to revoke it, use `cmtpd fleet retire --revoke`")]
+    BlockOfNode(String),
     /// The fleet has never blocked this user.
     #[error("the fleet has not blocked {0}; check the spelling")]
     NotBlocked(String),

@@ -1,6 +1,6 @@
 //! The table of built-in services, and the lookup of a route's `local:NAME`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cmtp_server_builtin::consensus::ConsensusService;
 use cmtp_server_builtin::contracts::{Assembly, AssemblyService};
@@ -14,10 +14,14 @@ use cmtp_server_builtin::samples;
 use cmtp_server_builtin::sessions::SessionService;
 use cmtp_server_builtin::state::State;
 use cmtp_server_builtin::team::TeamService;
+use cmtp_server_core::config::Config;
 use cmtp_server_core::service::adapter::Adapter;
 use cmtp_server_core::service::plan::{Endpoint, Role};
 use cmtp_server_core::service::{Services, custom_service};
 use cmtp_server_store::journal::Follower;
+
+use crate::fleet::Membership;
+use crate::routes::fleet::NotInFleet;
 
 /// A built-in service: its name in configured routes (`to = "local:NAME"`), its default targets,
 /// and its constructor.
@@ -72,12 +76,18 @@ pub(crate) struct Local {
     pub(crate) shared: BuiltIns,
     built_in: Vec<Arc<Endpoint>>,
     pub(crate) own: Services,
+    /// Set once a fleet's node has opened its archive.
+    pub(crate) membership: Arc<OnceLock<Arc<Membership>>>,
 }
 
 impl Local {
-    pub(crate) fn open(shared: BuiltIns, own: Services) -> Self {
-        let built_in = TABLE.iter().map(|(_, _, open)| open(&shared)).collect();
-        Self { shared, built_in, own }
+    pub(crate) fn open(shared: BuiltIns, own: Services, config: &Config) -> Self {
+        let open = |(name, _, open): &BuiltIn| {
+            let replacement = config.fleet.as_ref().and_then(|_| NotInFleet::in_place_of(name));
+            replacement.unwrap_or_else(|| open(&shared))
+        };
+        let built_in = TABLE.iter().map(open).collect();
+        Self { shared, built_in, own, membership: Arc::default() }
     }
 
     /// Looks up a service by its name in a route. Custom services take precedence.

@@ -26,7 +26,7 @@ use crate::terminal::{confirm, note};
 
 /// Run many nodes under one identity.
 ///
-/// The nodes of a fleet serve HTTPS behind a load balancer, and share an archive in S3. These commands
+/// The nodes of a fleet serve calls behind a load balancer, and share an archive in S3. These commands
 /// use only that archive: they need the `AWS_` variables, and a configuration with the nodes' `[archive]` and
 /// `[fleet]`.
 ///
@@ -80,7 +80,7 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Block a user on every node, also on those that start or join later.
+    /// Block a user or a caller on every node, also on those that start or join later.
     ///
     /// As with `cmtpd member remove`, the nodes reject the user's calls and logins, and end their streams. The
     /// command waits for the running nodes, and exits 1 if one has not confirmed. The block then still
@@ -90,8 +90,8 @@ enum Command {
     ///   cmtpd fleet block corp/ada --lift --config cmtpd.toml --key fleet.key
     #[command(verbatim_doc_comment)]
     Block {
-        /// The user, such as corp/ada or api_key/acme.
-        #[arg(value_parser = text::user)]
+        /// The user, such as corp/ada or api_key/acme, or the DID of a caller who signs.
+        #[arg(value_parser = user_or_caller)]
         user: String,
         /// Unblock the user.
         #[arg(long)]
@@ -221,7 +221,7 @@ impl Fleet {
                 let place = if unconfirmed.is_empty() { "on every node" } else { "in the roster" };
                 let json = json!({ "user": user, "blocked": !lift, "unconfirmed": unconfirmed });
                 output.print(&json, format_args!("{verb} {} {place}", printable(&user)))?;
-                if !lift {
+                if !lift && !user.starts_with("did:") {
                     note(
                         "any name can be blocked, so check the spelling with `cmtp audit search --user`",
                     );
@@ -352,6 +352,13 @@ fn print_retirement(retirement: &Retirement, output: Output) -> anyhow::Result<(
         "stop_time": stop_time,
     });
     output.print(&json, format_args!("node {number} ({}) is {state}; {next}", node.name))
+}
+
+fn user_or_caller(typed: &str) -> anyhow::Result<String> {
+    match text::value(typed).starts_with("did:") {
+        true => Ok(text::did(typed)?.to_string()),
+        false => Ok(text::user(typed)?),
+    }
 }
 
 fn silence(typed: &str) -> Result<Duration, text::BadDuration> {

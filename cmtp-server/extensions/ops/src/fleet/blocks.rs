@@ -13,11 +13,11 @@ use cmtp_view::printable;
 use crate::fleet::{Fleet, FleetError, FleetKey, salt};
 
 impl Fleet {
-    /// Blocks `user` on every node, or lifts that block. It waits for the nodes that run, and returns a
+    /// Blocks `user`, a user's id or a caller's DID, on every node, or lifts that block. It waits for the nodes that run, and returns a
     /// sentence for each node that has not confirmed.
     ///
     /// # Errors
-    /// If the storage fails, only an API knows the user, or there is no block to lift.
+    /// If the storage fails, only an API knows the user, the DID is a node's, or there is no block to lift.
     pub fn set_blocked(
         &self,
         key: &FleetKey,
@@ -28,9 +28,14 @@ impl Fleet {
         if Attribution::is_attributed(user) {
             return Err(FleetError::UserOfApi(printable(user)));
         }
-        let team_key = user_key(user).to_string();
+        let caller = user.parse::<PublicKey>().ok();
+        let team_key = caller.unwrap_or_else(|| user_key(user)).to_string();
         let pace = self.change_roster(key, |roster| {
             self.check_has_nodes(roster)?;
+            // [TEM-1] That would lock its operator out.
+            if caller.is_some_and(|it| roster.find(&it).is_some()) {
+                return Err(FleetError::BlockOfNode(printable(user)));
+            }
             let mut standing = StandingOrder::read(&self.archive, roster)?;
             let last = standing.users.get(&team_key).copied();
             if last.is_none() && !blocked {

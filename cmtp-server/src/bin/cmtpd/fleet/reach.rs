@@ -44,7 +44,7 @@ impl Reach {
                 Self::Rejected("to unblock a user, use `cmtpd fleet block USER --lift`")
             }
             "revoke" => Self::Rejected(
-                "a session or a token belongs to the node that issued it; to block a user, use `cmtpd fleet block USER`",
+                "a session or a token belongs to the node that issued it; to block a user or a DID, use `cmtpd fleet block USER`",
             ),
             "api-key add" | "api-key set" | "api-key remove" => Self::Rejected(
                 "change the original of the nodes' key file with --file, and give it to every node",
