@@ -32,7 +32,7 @@ async fn main() -> anyhow::Result<()> {
     // Reconnect after five seconds without a packet.
     let idle_timeout = Duration::from_secs(5);
     let config = ClientConfig { token, idle_timeout, ..ClientConfig::new(Arc::clone(&identity)) };
-    let trust = url.did.map_or(Trust::FirstUse, Trust::Pinned);
+    let trust = url.pin().map_or(Trust::FirstUse, Trust::from);
     let channel = Channel::new(Client::new(config)?, url.host, url.port, trust);
 
     let pending = match Pending::load(file, &identity)? {

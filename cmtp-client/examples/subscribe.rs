@@ -20,7 +20,7 @@ async fn main() -> anyhow::Result<()> {
         .context("no identity found; create one: cmtp id new")?;
     let token = env::var("CMTP_TOKEN").ok();
     let client = Client::new(ClientConfig { token, ..ClientConfig::new(Arc::new(identity)) })?;
-    let trust = url.did.map_or(Trust::FirstUse, Trust::Pinned);
+    let trust = url.pin().map_or(Trust::FirstUse, Trust::from);
     let channel = Channel::new(client, url.host, url.port, trust);
 
     let streaming = channel.open(Request::new(Fqmn::from_sugar(&url.path)?)).await?;

@@ -86,13 +86,13 @@ pub use cmtp_client_core::{
     Answer, BadAnswer, Beginning, CallError, CallTarget, CallTargetError, Change, Channel,
     ChannelError, Chunk, ChunkVerdict, Client, ClientConfig, ConnectError, Connection,
     ControlError, Delivery, Ending, Event, Events, EventsError, Group, Home, HomeError, Identity,
-    IdentityError, Kept, KeptRow, KnownDomains, KnownDomainsError, KnownKeys, KnownLogs,
-    KnownLogsError, KnownNode, KnownNodes, KnownNodesError, KnownPeers, KnownPeersError, Lines,
-    LinkConfig, LinkError, LinkResponse, ListedPeer, LogBroken, LogSeen, Member, NodeUrl, PeerLink,
-    PeerLookupError, PeerRef, PeerRefError, Pending, PendingError, PrepareError, PreparedRequest,
-    RemovalCause, Request, RestoreError, Settings, State, StateError, Streaming, TlsError, Token,
-    TokenError, Trust, Untrusted, UntrustedLog, Update, UrlError, Watch, Watched, WriteObserver,
-    WriteProgress, salvage,
+    IdentityError, Kept, KeptRow, KnownDomains, KnownDomainsError, KnownFleets, KnownKeys,
+    KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, KnownPeers, KnownPeersError,
+    Lines, LinkConfig, LinkError, LinkResponse, ListedPeer, LogBroken, LogSeen, Member, NodeUrl,
+    PeerLink, PeerLookupError, PeerRef, PeerRefError, Pending, PendingError, PrepareError,
+    PreparedRequest, RemovalCause, Request, RestoreError, Settings, State, StateError, Streaming,
+    TlsError, Token, TokenError, Trust, Untrusted, UntrustedLog, Update, UrlError, Watch, Watched,
+    WriteObserver, WriteProgress, salvage,
 };
 #[cfg(feature = "keyring")]
 pub use cmtp_client_core::{

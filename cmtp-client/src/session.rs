@@ -5,12 +5,12 @@
 //! renews its token before it expires.
 //!
 //! A client logs in automatically only if [`crate::ClientConfig::login`] or [`Session::again`] is
-//! set.
+//! set, or if the user has approved a login at another node of the same fleet.
 //!
 //! [`Connection`]: crate::Connection
 //! [`Connection::begin_login`]: crate::Connection::begin_login
 
 pub use cmtp_client_core::session::{
-    Again, GrantName, Login, LoginError, LoginOptions, Offer, Offered, ScopeTexts, Session,
-    Sessions, SessionsError,
+    Again, FleetApproval, GrantName, Login, LoginError, LoginOptions, Offer, Offered, ScopeTexts,
+    Session, Sessions, SessionsError,
 };

@@ -24,7 +24,7 @@ config: ""
 policies: {}
 
 # Whether callers who sign can reach the nodes through the HTTPS listener, as web pages and callers without UDP must.
-# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/guides/tunnels.md.
+# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/guides/tunnel.md.
 tunnel: false
 
 # Names of existing Secrets. Every pod mounts each at /run/secrets/NAME.

@@ -13,6 +13,7 @@ pub(crate) mod tls_sessions;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cmtp_codec::fleet::{Certificate, Pin};
 #[cfg(not(target_arch = "wasm32"))]
 use cmtp_codec::team::Invitation;
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
@@ -73,6 +74,11 @@ impl Connection {
     /// Returns the node's root key, which identifies it.
     pub fn node(&self) -> PublicKey {
         self.wire().node
+    }
+
+    /// Returns the key of the node's fleet, unless the node is in none or was trusted by its own DID.
+    pub fn fleet(&self) -> Option<PublicKey> {
+        self.wire().fleet
     }
 
     /// Returns the node's latest key list. It can change during the connection.
@@ -243,7 +249,7 @@ impl Connection {
 }
 
 impl KnownNodes {
-    /// Stores the node of `connection` as known at `host` and `port`.
+    /// Stores the node of `connection`, or its fleet, as known at `host` and `port`.
     ///
     /// A node that a certificate authority attests is not stored, so the CA check runs on every
     /// connection.
@@ -258,11 +264,19 @@ impl KnownNodes {
         connection: &Connection,
     ) -> Result<(), KnownNodesError> {
         let node = KnownNode { root: connection.node(), number: connection.keys().number };
-        match self.lookup(host, port) {
-            _ if connection.trusted_by() == TrustedBy::Authorities => Ok(()),
-            Some(before) if before == node => Ok(()),
+        if connection.trusted_by() == TrustedBy::Authorities {
+            return Ok(());
+        }
+        if let Some(fleet) = connection.fleet() {
+            return self.pin_fleet(host, port, fleet);
+        }
+        let certifier = || Certificate::of(&connection.keys()).map(|it| it.fleet);
+        match self.pin_at(host, port) {
+            _ if self.lookup(host, port) == Some(node) => Ok(()),
+            // The user has picked one node of the known fleet.
+            Some(Pin::Fleet(fleet)) if certifier() == Some(fleet) => Ok(()),
             // A different node is accepted only if the user pinned it.
-            Some(before) if before.root != node.root => self.replace(host, port, node),
+            Some(before) if before != Pin::Node(node.root) => self.replace(host, port, node),
             _ => self.pin(host, port, node),
         }
     }

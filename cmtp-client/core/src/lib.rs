@@ -75,6 +75,7 @@ pub use crate::quic::control::{ControlError, Settings};
 pub use crate::quic::error::ConnectError;
 pub use crate::quic::tls::TlsError;
 pub use crate::trust::known_domains::{KnownDomains, KnownDomainsError};
+pub use crate::trust::known_fleets::KnownFleets;
 pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen, UntrustedLog};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};

@@ -2,6 +2,7 @@
 
 mod authenticator;
 mod error;
+mod fleet;
 mod log_gate;
 mod login;
 mod sessions;
@@ -11,6 +12,7 @@ pub use cmtp_codec::session::{GrantName, ScopeTexts};
 
 pub(crate) use crate::session::authenticator::Authenticator;
 pub use crate::session::error::LoginError;
+pub use crate::session::fleet::FleetApproval;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::session::login::join_request;
 pub use crate::session::login::targets_request_with;

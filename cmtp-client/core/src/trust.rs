@@ -1,6 +1,7 @@
 //! Node authentication. See `cmtp-spec/spec/09-quic.md` and `cmtp-spec/spec/13-receipts.md`.
 
 pub(crate) mod known_domains;
+pub(crate) mod known_fleets;
 pub(crate) mod known_keys;
 pub mod known_logs;
 pub(crate) mod known_nodes;
@@ -10,6 +11,7 @@ pub mod known_rosters;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cmtp_codec::fleet::{self, Pin};
 use cmtp_codec::{KeyList, PublicKey, SignatureError, Verified};
 use cmtp_spec::KeyUse;
 use jiff::Timestamp;
@@ -36,6 +38,24 @@ pub enum Trust {
     /// Accept any node (trust on first use). Certificate authorities are tried first, except on
     /// loopback.
     FirstUse,
+    /// Accept any node that the fleet with this key has certified, unless it is known to be revoked.
+    Fleet(PublicKey),
+    /// Like [`Trust::Fleet`], for one node. To meet another is an error that a later attempt may not have.
+    FleetNode {
+        /// The fleet's key.
+        fleet: PublicKey,
+        /// The node's root key.
+        root: PublicKey,
+    },
+}
+
+impl From<Pin> for Trust {
+    fn from(pin: Pin) -> Self {
+        match pin {
+            Pin::Node(root) => Self::Pinned(root),
+            Pin::Fleet(fleet) => Self::Fleet(fleet),
+        }
+    }
 }
 
 impl Trust {
@@ -128,7 +148,7 @@ impl Trust {
         // [RCP-2] A receiver MUST reject a list whose signature does not verify under its root key.
         let keys = keys.verify()?;
         let by = match *self {
-            Self::Pinned(_) => TrustedBy::Pin,
+            Self::Pinned(_) | Self::Fleet(_) | Self::FleetNode { .. } => TrustedBy::Pin,
             Self::Known { .. } => TrustedBy::Known,
             Self::Authorities if !certificate.attested => return Err(Untrusted::NotVouched),
             Self::Authorities => TrustedBy::Authorities,
@@ -140,6 +160,12 @@ impl Trust {
             && keys.root != expected
         {
             return Err(Untrusted::OtherNode { expected, shown: keys.root });
+        }
+        // [FLT-25] A client that has pinned a fleet MUST reject a list without that fleet's certificate.
+        if let Some(fleet) = self.fleet()
+            && self.fleet_of(&keys) != Some(fleet)
+        {
+            return Err(Untrusted::NotInFleet { fleet, shown: keys.root });
         }
         // [RCP-2] It MUST reject a number lower than one already seen for that root key.
         let seen = seen.max(self.number());
@@ -162,8 +188,26 @@ impl Trust {
     /// Returns the required root key, if the policy has one.
     pub(crate) const fn root(&self) -> Option<PublicKey> {
         match *self {
-            Self::Pinned(root) | Self::Known { root, .. } => Some(root),
-            Self::Authorities | Self::FirstUse => None,
+            Self::Pinned(root) | Self::Known { root, .. } | Self::FleetNode { root, .. } => {
+                Some(root)
+            }
+            Self::Authorities | Self::FirstUse | Self::Fleet(_) => None,
+        }
+    }
+
+    /// Returns the key of the required fleet, if the policy has one.
+    pub(crate) const fn fleet(&self) -> Option<PublicKey> {
+        match *self {
+            Self::Fleet(fleet) | Self::FleetNode { fleet, .. } => Some(fleet),
+            _ => None,
+        }
+    }
+
+    /// Returns the fleet that has certified the node with `keys`, unless the policy trusts that node by itself.
+    pub(crate) fn fleet_of(&self, keys: &KeyList) -> Option<PublicKey> {
+        match self {
+            Self::Pinned(_) | Self::Known { .. } => None,
+            _ => fleet::Certificate::of(keys).map(|it| it.fleet),
         }
     }
 
@@ -195,6 +239,31 @@ pub enum Untrusted {
         expected: PublicKey,
         /// The root key that the peer presented.
         shown: PublicKey,
+    },
+    /// The peer has no certificate of the fleet.
+    #[error("expected a node of {}, but that fleet has not certified the peer {shown}", Pin::Fleet(*fleet))]
+    NotInFleet {
+        /// The fleet's key.
+        fleet: PublicKey,
+        /// The root key that the peer presented.
+        shown: PublicKey,
+    },
+    /// The fleet has revoked the peer, whose keys may be stolen.
+    #[error("{} has revoked the node {node}; the connection may be intercepted", Pin::Fleet(*fleet))]
+    Revoked {
+        /// The fleet's key.
+        fleet: PublicKey,
+        /// The root key that the peer presented.
+        node: PublicKey,
+    },
+    /// The fleet's stored roster is damaged, so its revoked nodes are unknown.
+    #[error(
+        "can't read the roster archives/{}.roster in the home directory; restore it, or remove it",
+        fleet.multibase()
+    )]
+    UnreadableRoster {
+        /// The fleet's key.
+        fleet: PublicKey,
     },
     /// The key list is outdated and may contain a revoked key.
     #[error(
@@ -311,6 +380,47 @@ mod tests {
         for (trust, certificate, seen, expected) in table {
             let decided = trust.decide(keys(), certificate, seen, NOW).map(|(_, by)| by);
             assert_eq!(decided, expected, "{trust:?} {certificate:?}");
+        }
+    }
+
+    #[test]
+    fn a_fleet_admits_only_the_nodes_that_it_has_certified() {
+        // [FLT-25]
+        let root = signing_key(1);
+        let tls = signing_key(3).public();
+        let own = signing_key(4);
+        let foreign = signing_key(5);
+        let node = root.public();
+        let fleet = own.public();
+        let certified = |by: &SigningKey, subject: PublicKey| {
+            let mut rows = list(&root, 0, tls, 2_000).keys;
+            rows.extend(fleet::Certificate::sign(by, &subject, 1).rows());
+            KeyList::sign(&root, 0, rows)
+        };
+        let outsider = Err(Untrusted::NotInFleet { fleet, shown: node });
+        let table = [
+            (Trust::Fleet(fleet), certified(&own, node), tls, Ok(())),
+            (Trust::Fleet(fleet), certified(&foreign, node), tls, outsider),
+            (Trust::Fleet(fleet), certified(&own, tls), tls, outsider),
+            (Trust::Fleet(fleet), list(&root, 0, tls, 2_000), tls, outsider),
+            (
+                Trust::Fleet(fleet),
+                certified(&own, node),
+                fleet,
+                Err(Untrusted::ForeignCertificate { node }),
+            ),
+            (Trust::FleetNode { fleet, root: node }, certified(&own, node), tls, Ok(())),
+            (Trust::FleetNode { fleet, root: node }, certified(&foreign, node), tls, outsider),
+            (
+                Trust::FleetNode { fleet, root: tls },
+                certified(&own, node),
+                tls,
+                Err(Untrusted::OtherNode { expected: tls, shown: node }),
+            ),
+        ];
+        for (row, (trust, keys, shown, expected)) in table.into_iter().enumerate() {
+            let decided = trust.decide(keys, certificate(shown, true), None, NOW).map(drop);
+            assert_eq!(decided, expected, "row {row}");
         }
     }
 

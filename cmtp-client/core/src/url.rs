@@ -7,12 +7,14 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use cmtp_base::text::{self, BadDid};
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::{DidError, PublicKey};
 use cmtp_spec::binding;
 
 /// A node's address and a target: `cmtp://[did@]host[:port]/fqmn-or-name`.
 ///
-/// For a cluster, the URL may list several addresses, such as `cmtp://a,b:4500/0xS:echo`.
+/// For a cluster, the URL may list several addresses, such as `cmtp://a,b:4500/0xS:echo`. For a fleet, its ID
+/// takes the place of the DID.
 ///
 /// ```
 /// # use cmtp_client_core as cmtp_client;
@@ -27,6 +29,8 @@ use cmtp_spec::binding;
 pub struct NodeUrl {
     /// The node's DID, if the URL pins it.
     pub did: Option<PublicKey>,
+    /// The fleet's key, if the URL pins a fleet instead.
+    pub fleet: Option<PublicKey>,
     /// A lowercase host name or an IP address. An IPv6 address has no brackets, and may have a zone.
     ///
     /// If the URL lists several addresses, this is that list with all ports, such as `a:4433,b:4500`.
@@ -39,6 +43,17 @@ pub struct NodeUrl {
 }
 
 impl NodeUrl {
+    /// Returns the node or the fleet that the URL pins.
+    pub fn pin(&self) -> Option<Pin> {
+        self.did.map(Pin::Node).or(self.fleet.map(Pin::Fleet))
+    }
+
+    /// Replaces the URL's pin.
+    pub fn set_pin(&mut self, pin: Option<Pin>) {
+        self.did = pin.and_then(Pin::node);
+        self.fleet = pin.and_then(Pin::fleet);
+    }
+
     /// Returns `host:port`, with brackets around an IPv6 address. Known nodes are stored under this
     /// name.
     pub fn authority(&self) -> String {
@@ -71,8 +86,8 @@ impl NodeUrl {
         // Chapter 6: everything after the first `/` that follows the authority is the FQMN,
         // verbatim.
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (did, address) = match authority.rsplit_once('@') {
-            Some((did, address)) => (Some(read_did(did)?), address),
+        let (pin, address) = match authority.rsplit_once('@') {
+            Some((pin, address)) => (Some(read_pin(pin)?), address),
             None => (None, authority),
         };
         let (host, port) = match &addresses(address)?[..] {
@@ -88,7 +103,9 @@ impl NodeUrl {
         if target.split(':').any(|element| element != element.trim()) {
             return Err(UrlError::Blank);
         }
-        Ok(Self { did, host, port, path: path.to_owned() })
+        let did = pin.and_then(Pin::node);
+        let fleet = pin.and_then(Pin::fleet);
+        Ok(Self { did, fleet, host, port, path: path.to_owned() })
     }
 }
 
@@ -123,8 +140,8 @@ impl FromStr for NodeUrl {
 impl fmt::Display for NodeUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://", binding::URL_SCHEME)?;
-        if let Some(did) = &self.did {
-            write!(f, "{did}@")?;
+        if let Some(pin) = self.pin() {
+            write!(f, "{pin}@")?;
         }
         write!(f, "{}/{}", self.authority(), self.path)
     }
@@ -149,6 +166,9 @@ pub enum UrlError {
     /// The text before `@` is not a DID.
     #[error("invalid node DID before @: {0}")]
     Did(DidError),
+    /// The text before `@` starts like a fleet's ID, but is none.
+    #[error("invalid fleet ID before @; use the full ID that `cmtpd fleet init` prints")]
+    Fleet,
     /// The host is empty or has an invalid character.
     #[error("the URL's host is empty or has an invalid character")]
     Host,
@@ -163,8 +183,11 @@ pub enum UrlError {
     Addresses,
 }
 
-fn read_did(typed: &str) -> Result<PublicKey, UrlError> {
-    text::did(typed).map_err(|error| match error {
+fn read_pin(typed: &str) -> Result<Pin, UrlError> {
+    if typed.starts_with(Pin::FLEET_PREFIX) {
+        return typed.parse().map_err(|_not_a_key| UrlError::Fleet);
+    }
+    text::did(typed).map(Pin::Node).map_err(|error| match error {
         BadDid::Shortened => UrlError::ShortDid,
         BadDid::Other(error) => UrlError::Did(error),
     })
@@ -232,6 +255,7 @@ mod tests {
             let url: NodeUrl = text.parse().unwrap();
             let expected = NodeUrl {
                 did: did.map(|did| did.parse().unwrap()),
+                fleet: None,
                 host: host.to_owned(),
                 port,
                 path: path.to_owned(),
@@ -239,6 +263,16 @@ mod tests {
             assert_eq!(url, expected);
             assert_eq!(url.to_string(), text);
         }
+    }
+
+    #[test]
+    fn a_url_may_pin_a_fleet() {
+        let id = DID.replace("did:key:", "fleet:");
+        let text = format!("cmtp://{id}@h:1/0xS:echo");
+        let url: NodeUrl = text.parse().unwrap();
+        assert_eq!((url.did, url.pin()), (None, Some(id.parse().unwrap())));
+        assert_eq!(url.to_string(), text);
+        assert_eq!("cmtp://fleet:z6Mk…@h/x".parse::<NodeUrl>(), Err(UrlError::Fleet));
     }
 
     #[test]

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use bytes::Bytes;
-use cmtp_codec::{Layer, Part, PublicKey};
+use cmtp_codec::fleet::{Certificate, Pin};
+use cmtp_codec::{Layer, Part};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_view::HttpRequest;
 use uuid::Uuid;
@@ -54,9 +55,12 @@ impl Exchange {
     }
 
     /// Reads a proof, unless it is incomplete, damaged or of another node than `node`.
-    fn read(directory: &Path, file: &ProofFile, node: PublicKey) -> Option<Self> {
+    fn read(directory: &Path, file: &ProofFile, pin: Pin) -> Option<Self> {
         let (seal, _) = read_seal(directory, file).ok().filter(|_| file.is_complete)?;
-        seal.keys.filter(|keys| keys.root == node)?;
+        seal.keys.filter(|keys| match pin {
+            Pin::Node(node) => keys.root == node,
+            Pin::Fleet(fleet) => Certificate::of(keys).is_some_and(|it| it.fleet == fleet),
+        })?;
         let path = file.path(directory);
         let origin = read_origin(&path).ok()??;
         let mut parts = PartReader::open(&path).ok()?;
@@ -126,13 +130,13 @@ impl Recent {
 ///
 /// # Errors
 /// The directory can't be read.
-pub fn load_recent(recent: &Recent, directory: &Path, node: PublicKey) -> io::Result<usize> {
+pub fn load_recent(recent: &Recent, directory: &Path, pin: Pin) -> io::Result<usize> {
     let files = ProofFile::list(directory)?;
     let mut unlisted = files.len();
     let mut exchanges = recent.exchanges();
     let mut bytes: usize = exchanges.iter().map(|it| size(it)).sum();
     let latest = files.iter().rev().take(COUNT_MAX - exchanges.len());
-    for exchange in latest.filter_map(|file| Exchange::read(directory, file, node)) {
+    for exchange in latest.filter_map(|file| Exchange::read(directory, file, pin)) {
         bytes += size(&exchange);
         if bytes > BYTES_MAX {
             break;

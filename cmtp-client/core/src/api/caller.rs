@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::text::TextError;
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::{FqmnError, PublicKey};
 use cmtp_spec::{Status, limits};
 
@@ -26,6 +27,7 @@ use crate::message::request::Request;
 use crate::message::response::Answer;
 use crate::message::target::{CallTarget, CallTargetError};
 use crate::session::{Login, Sessions};
+use crate::trust::known_fleets::KnownFleets;
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::known_nodes::KnownNodesError;
 use crate::trust::known_peers::KnownPeers;
@@ -57,8 +59,8 @@ pub struct Caller {
     confirm_node: Option<ConfirmNode>,
     notify: Option<fn(&str)>,
     inform: Option<fn(&str)>,
-    /// One channel per node, keyed by the URL's DID and address.
-    channels: Mutex<HashMap<(Option<PublicKey>, String), Channel>>,
+    /// One channel per node, keyed by the URL without its target.
+    channels: Mutex<HashMap<String, Channel>>,
 }
 
 /// The differences from [`Client::from_home`], for [`Caller::new`].
@@ -126,6 +128,7 @@ impl Client {
             logs: Arc::new(KnownLogs::in_home(&home, Arc::clone(&identity))),
             sessions: Arc::new(Sessions::of_service_account(Some(&home), Arc::clone(&identity))),
             login: Some(login),
+            fleets: Arc::new(KnownFleets::in_home(&home)),
             ..ClientConfig::for_any_node(identity)
         };
         Ok(Caller {
@@ -222,6 +225,7 @@ impl Caller {
             // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
             login: (login || account.is_some()).then(|| Login { recovery, ..Login::default() }),
             idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
+            fleets: Arc::new(home.as_ref().map(KnownFleets::in_home).unwrap_or_default()),
             ..defaults
         };
         let token_file = match given {
@@ -308,7 +312,7 @@ impl Caller {
     /// A target that starts with `@peer/` is forwarded to that peer of the node. Its key is
     /// [pinned on first use](KnownPeers::resolve).
     ///
-    /// The node must match the DID in the URL, or else the node known at this address. An unknown
+    /// The node must match the DID or the fleet in the URL, or else the one known at this address. An unknown
     /// node is accepted only on a loopback address, where it is then remembered, or if a
     /// certificate authority attests it.
     ///
@@ -350,7 +354,7 @@ impl Caller {
     /// # Errors
     /// [`CallUrlError`] if the first connection fails.
     pub async fn channel(&self, url: &NodeUrl) -> Result<Channel, CallUrlError> {
-        let key = (url.did, url.authority());
+        let key = NodeUrl { path: String::new(), ..url.clone() }.to_string();
         let channels = || self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels().get(&key) {
             return Ok(channel.clone());
@@ -446,6 +450,16 @@ pub enum CallUrlError {
         place: String,
         /// The DID that the node presented.
         node: PublicKey,
+    },
+    /// The node is in a fleet that is unknown. The request was not sent.
+    #[error(
+        "unknown fleet at {place}; if its operator confirms that its ID is {fleet}, pin it in the URL: cmtp://{fleet}@{place}/…"
+    )]
+    UnknownFleet {
+        /// The fleet's `host:port`.
+        place: String,
+        /// The fleet whose certificate the node presented.
+        fleet: Pin,
     },
     /// The user did not trust the node at this `host:port`. The request was not sent.
     #[error("the node at {0} is not trusted")]

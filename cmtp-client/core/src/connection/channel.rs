@@ -1,6 +1,9 @@
 //! A connection that reconnects and retries. See `cmtp-spec/spec/09-quic.md` and
 //! `cmtp-spec/spec/14-idempotency.md`.
 
+mod fleet;
+mod sending;
+
 use std::error::Error;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,11 +13,14 @@ use std::time::Duration;
 use cmtp_base::clock::{self, Instant, Micros};
 use cmtp_base::runtime::{self, AbortOnDropHandle};
 use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_spec::limits;
 use quinn::ConnectionError;
 use tokio::sync::Mutex;
 
 use crate::connection::Connection;
+use crate::connection::channel::fleet::FleetNodes;
+pub use crate::connection::channel::sending::Sending;
 use crate::connection::client::Client;
 use crate::connection::dial::{Address, Dialed, Dialer};
 use crate::connection::failover::Failover;
@@ -28,7 +34,7 @@ use crate::quic::error::ConnectError;
 use crate::trust::known_logs::{LogBroken, LogSeen, UntrustedLog};
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
-/// A connection to one node that reconnects and retries automatically.
+/// A connection to one node or fleet that reconnects and retries automatically.
 ///
 /// All calls and all clones share one [`Connection`]. The channel replaces it when it is lost or
 /// when the node stops accepting requests on it. If the node has several addresses, as a cluster
@@ -38,6 +44,9 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 /// A call is retried only when that is safe, and never after the request's deadline (`not-after`).
 /// A retry sends identical bytes, so a write is not executed twice. The first connection pins the
 /// node, and any other node is rejected afterwards.
+///
+/// In a fleet, the channel uses any node. A read moves to another one if that node fails, and so does a write of
+/// [`Channel::call`] that was certainly not executed. Any other write waits for its own node until its deadline.
 ///
 /// If a checkpoint of the node's log is [stored](crate::KnownLogs), no request is sent on a
 /// connection until the node has proved that its log only grew. After an inconsistency, every call
@@ -62,6 +71,8 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 pub struct Channel {
     inner: Arc<ChannelInner>,
     peer: Option<PublicKey>,
+    /// The node of [`Channel::at_node`].
+    only: Option<PublicKey>,
 }
 
 #[derive(Debug)]
@@ -69,8 +80,10 @@ struct ChannelInner {
     client: Arc<Client>,
     host: String,
     port: u16,
-    /// The pinned node, or the first one that the channel connected to.
-    node: OnceLock<PublicKey>,
+    /// The pinned node or fleet, or the first one that the channel connected to.
+    pin: OnceLock<Pin>,
+    /// Empty unless that is a fleet.
+    nodes: FleetNodes,
     created: Instant,
     /// Locked while connecting, so that concurrent callers share the new connection.
     state: Mutex<ChannelState>,
@@ -84,6 +97,9 @@ struct ChannelState {
     current: Option<Current>,
     /// The last address that stopped responding.
     silent: Option<Address>,
+    /// Paces the dials that reach other nodes of a fleet than the wanted one, however many calls wait.
+    misses: RetryBackoff,
+    next_dial: Option<Instant>,
 }
 
 /// A channel's connection.
@@ -104,19 +120,8 @@ impl Channel {
         port: u16,
         trust: Trust,
     ) -> Self {
-        Self {
-            inner: Arc::new(ChannelInner {
-                client: client.into(),
-                host: host.into(),
-                port,
-                node: trust.root().map_or_else(OnceLock::new, OnceLock::from),
-                created: Instant::now(),
-                state: Mutex::new(ChannelState { trust, current: None, silent: None }),
-                connections: AtomicU64::new(0),
-                resent: AtomicU64::new(0),
-            }),
-            peer: None,
-        }
+        let inner = Arc::new(ChannelInner::new(client.into(), host.into(), port, trust));
+        Self { inner, peer: None, only: None }
     }
 
     /// Returns a channel on the same connection whose requests the node forwards to its peer with
@@ -126,7 +131,7 @@ impl Channel {
     /// Requests that are prepared already, or sent on a [`Connection`], are not affected.
     #[must_use]
     pub fn forwarding_to(&self, peer: PublicKey) -> Self {
-        Self { inner: Arc::clone(&self.inner), peer: Some(peer) }
+        Self { peer: Some(peer), ..self.clone() }
     }
 
     /// Returns the peer of [`Channel::forwarding_to`].
@@ -136,7 +141,7 @@ impl Channel {
 
     /// Returns a channel on the same connection that does not forward.
     pub(crate) fn direct(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), peer: None }
+        Self { peer: None, ..self.clone() }
     }
 
     /// Addresses a request to the channel's peer, if it has one.
@@ -152,45 +157,36 @@ impl Channel {
     /// # Errors
     /// [`ConnectError`].
     pub async fn connect(&self) -> Result<Connection, ConnectError> {
-        let mut state = self.inner.state.lock().await;
-        if let Some(connection) = state.open() {
-            return Ok(connection);
+        match (self.open_connection(), self.fleet().zip(self.only)) {
+            (Some(connection), _) => Ok(connection),
+            (None, Some((fleet, node))) => self.dedicated(fleet, node).connect().await,
+            (None, None) => self.inner.connect().await,
         }
-        // [QUI-28] A client MUST NOT continue with a node whose log shrank or forked.
-        if let Some((&node, broken)) = self.inner.node.get().zip(self.broken_log()) {
-            return Err(UntrustedLog::Inconsistent { node, broken }.into());
-        }
-        // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
-        // connection open.
-        if let Some(lost) = state.current.take().filter(Current::has_timed_out) {
-            state.silent = Some(lost.address);
-        }
-        let dialer = self.inner.dialer(&state);
-        let dialed = dialer.dial().await?;
-        let connection = dialed.connection.clone();
-        self.inner.adopt(&mut state, dialed)?;
-        Ok(connection)
+    }
+
+    /// Returns the node or the fleet, or `None` if it is not pinned and the channel has not connected yet.
+    pub fn pin(&self) -> Option<Pin> {
+        self.inner.pin.get().copied()
     }
 
     /// Returns the node's root key, or `None` if it is not pinned and the channel has not connected
-    /// yet.
+    /// yet. In a fleet, that is the node of the latest connection.
     pub async fn node(&self) -> Option<PublicKey> {
         // Wait for a connection attempt that is in progress.
         let _state = self.inner.state.lock().await;
-        self.inner.node.get().copied()
+        self.pin()?.node().or(self.only).or_else(|| self.inner.nodes.latest())
     }
 
     /// Returns the inconsistency of the node's log, if the client has found one since this channel
     /// was created. Unlike [`Channel::log_seen`], this does not wait for a checkpoint.
     pub fn broken_log(&self) -> Option<Arc<LogBroken>> {
-        let ChannelInner { client, node, created, .. } = &*self.inner;
-        client.logs().broken_since(node.get()?, *created)
+        self.inner.broken_log()
     }
 
     /// Calls [`Connection::log_seen`] on the current connection. Returns `None` if there is no
     /// connection. An inconsistency that an earlier connection found takes precedence.
     pub async fn log_seen(&self) -> Option<LogSeen> {
-        let connection = self.inner.state.lock().await.connection().cloned();
+        let connection = self.holder().state.lock().await.connection().cloned();
         if let Some(broken) = self.broken_log() {
             return Some(LogSeen::Broken(broken));
         }
@@ -209,7 +205,7 @@ impl Channel {
     /// Stores the node's newest checkpoint, so that a later connection detects the loss of any entry
     /// under it. [`Channel::broken_log`] reports a conflict. Other failures are ignored.
     pub async fn store_checkpoint(&self) {
-        let connection = self.inner.state.lock().await.open();
+        let connection = self.holder().state.lock().await.open();
         if let Some(connection) = connection {
             connection.authenticator.store_first_checkpoint().await;
             connection.authenticator.store_newest_checkpoint().await;
@@ -238,58 +234,81 @@ impl Channel {
             failures += u32::from(response.has_failed_after_dispatch());
             backoff.after_response(response).filter(|_| failures < SERVICE_ATTEMPTS)
         };
-        self.send_with_retries(&request, retry_deadline(&request), after_response).await
+        let sending = Sending::exclusive(self, &request);
+        self.send_with_retries(sending, retry_deadline(&request), after_response).await
     }
 
     /// Builds the origin layer of a request to this node, which fixes the request's bytes.
     ///
-    /// Connects first if the node's root key is not known yet.
+    /// Connects first if the node's root key is not known yet. In a fleet, the request is for the node of the current
+    /// connection.
     ///
     /// # Errors
     /// [`ChannelError`]. The request was not sent.
     pub async fn prepare(&self, request: Request) -> Result<PreparedRequest, ChannelError> {
         let request = self.address(request)?;
-        let node = match self.inner.node.get() {
-            Some(&node) => node,
+        let node = match self.pin().and_then(Pin::node).or(self.only) {
+            Some(node) => node,
             None => Box::pin(self.connect_by(deadline(&request))).await?.node(),
         };
+        self.prepare_for(request, node).await
+    }
+
+    async fn prepare_for(
+        &self,
+        request: Request,
+        node: PublicKey,
+    ) -> Result<PreparedRequest, ChannelError> {
+        let source = self.fleet().map(|_| Arc::new(request.clone()));
+        if source.is_some() {
+            request.check_for_fleet()?;
+        }
         let (client, now) = (&self.inner.client, clock::now());
         let node_now = client.sessions().node_time(&node, now);
-        Ok(request.draft(client.identity(), node, now, node_now)?.sign(client.identity()).await?)
+        let prepared =
+            request.draft(client.identity(), node, now, node_now)?.sign(client.identity()).await?;
+        Ok(PreparedRequest { source, ..prepared })
     }
 
     /// Sends a prepared request, and retries it if the status allows that or no response arrived.
     ///
     /// Retries stop at the request's deadline, and the last result is returned. A
     /// [forwarded write](PreparedRequest::is_forwarded_write) whose deadline has passed gets another
-    /// ten seconds to fetch its outcome.
+    /// ten seconds to fetch its outcome. In a fleet, a write goes only to the node that it was prepared for.
     ///
     /// # Errors
     /// [`ChannelError`]. If [`ChannelError::is_outcome_unknown`], a write may have taken effect.
     pub async fn send(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
-        self.send_with_retries(request, retry_deadline(request), RetryBackoff::after_response).await
+        let sending = Sending::shared(self, request);
+        self.send_with_retries(sending, retry_deadline(request), RetryBackoff::after_response).await
     }
 
     async fn send_with_retries(
         &self,
-        request: &PreparedRequest,
+        mut sending: Sending<'_>,
         until: u64,
         mut after_response: impl FnMut(&mut RetryBackoff, &Answer) -> Option<Duration>,
     ) -> Result<Answer, ChannelError> {
         let mut backoff = RetryBackoff::default();
-        let mut unknown = request.may_have_been_sent();
+        let mut unknown = sending.request().may_have_been_sent();
         loop {
-            let tried = match self.connect_by(until).await {
-                Ok(connection) => connection.send(request).await,
-                Err(error) => return Err(error.of(request, unknown)),
+            let connection = match sending.connect_by(until).await {
+                Ok(connection) => connection,
+                Err(error) => return Err(error.of(sending.request(), unknown)),
             };
+            let tried = connection.send(sending.request()).await;
             let wait = match &tried {
-                Ok(response) => after_response(&mut backoff, response),
+                Ok(response) if sending.has_lost_login(&connection, response) => backoff.next(),
+                Ok(response) => after_response(&mut backoff, response)
+                    .inspect(|_| sending.note_response(response)),
                 Err(error) => {
+                    sending.note_error(&connection, error);
                     unknown |= error.is_outcome_unknown();
                     backoff.after_error(error)
                 }
             };
+            drop(connection);
+            let request = sending.request();
             let last = || match tried {
                 Ok(response) => Ok(response.with_unknown_attempt(unknown)),
                 Err(error) => Err(ChannelError::from(error).of(request, unknown)),
@@ -310,9 +329,14 @@ impl Channel {
     /// As [`Channel::send`].
     pub async fn send_once(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
         let sent_before = request.may_have_been_sent();
-        let connection = self.connect().await.map_err(ChannelError::from);
+        let mut sending = Sending::shared(self, request);
+        let connection = match self.fleet() {
+            // It can take many dials to reach one node.
+            Some(_) => sending.connect_by(retry_deadline(request)).await,
+            None => self.connect().await.map_err(ChannelError::from),
+        };
         let connection = connection.map_err(|error| error.of(request, sent_before))?;
-        let sent = connection.send(request).await.map_err(ChannelError::from);
+        let sent = connection.send(sending.request()).await.map_err(ChannelError::from);
         sent.map_err(|error| error.of(request, sent_before))
     }
 
@@ -362,9 +386,7 @@ impl Channel {
             if left.is_zero() {
                 return Err(last.map_or_else(|| CallError::TooLate.into(), ChannelError::from));
             }
-            if let Some(connection) =
-                self.inner.state.try_lock().ok().and_then(|state| state.open())
-            {
+            if let Some(connection) = self.open_connection() {
                 return Ok(connection);
             }
             let connected = runtime::timeout(left, self.connect()).await;
@@ -377,7 +399,10 @@ impl Channel {
                     return Err(last.unwrap_or(unanswered).into());
                 }
             };
-            let wait = backoff.next().filter(|&wait| error.is_retryable() && fits(wait, deadline));
+            // The next attempt to connect waits by itself after a miss.
+            let is_miss = matches!(error, ConnectError::NodeMissed { .. });
+            let wait = if is_miss { Some(Duration::ZERO) } else { backoff.next() };
+            let wait = wait.filter(|&wait| error.is_retryable() && fits(wait, deadline));
             let Some(wait) = wait else { return Err(error.into()) };
             last = Some(error);
             runtime::sleep(wait).await;
@@ -388,6 +413,19 @@ impl Channel {
 /// Returns the identity that signs the requests on `channel`.
 pub fn signer_of(channel: &Channel) -> Arc<Identity> {
     channel.inner.client.shared_identity()
+}
+
+/// Like [`Channel::call`], but retries a service that fails until the request's deadline.
+///
+/// # Errors
+/// As [`Channel::send`].
+pub async fn call_until_deadline(
+    channel: &Channel,
+    request: Request,
+) -> Result<Answer, ChannelError> {
+    let request = channel.prepare(request).await?;
+    let sending = Sending::exclusive(channel, &request);
+    channel.send_with_retries(sending, retry_deadline(&request), RetryBackoff::after_response).await
 }
 
 /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
@@ -403,13 +441,75 @@ pub async fn send_until_answered(
     timeout: Duration,
 ) -> Result<Answer, ChannelError> {
     let until = clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
-    let sent = channel.send_with_retries(request, until, |_, _| None);
+    let sent = channel.send_with_retries(Sending::shared(channel, request), until, |_, _| None);
     let sent = runtime::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
     // An attempt before the timeout may have taken effect.
     sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut).of(request, false)))
 }
 
 impl ChannelInner {
+    fn new(client: Arc<Client>, host: String, port: u16, trust: Trust) -> Self {
+        let pin = trust.root().map(Pin::Node).or(trust.fleet().map(Pin::Fleet));
+        let misses = RetryBackoff::default();
+        Self {
+            client,
+            host,
+            port,
+            pin: pin.map_or_else(OnceLock::new, OnceLock::from),
+            nodes: FleetNodes::default(),
+            created: Instant::now(),
+            state: Mutex::new(ChannelState {
+                trust,
+                current: None,
+                silent: None,
+                misses,
+                next_dial: None,
+            }),
+            connections: AtomicU64::new(0),
+            resent: AtomicU64::new(0),
+        }
+    }
+
+    async fn connect(self: &Arc<Self>) -> Result<Connection, ConnectError> {
+        let mut state = self.state.lock().await;
+        if let Some(connection) = state.open() {
+            return Ok(connection);
+        }
+        // [QUI-28] A client MUST NOT continue with a node whose log shrank or forked.
+        if let Some(broken) = self.broken_log() {
+            return Err(UntrustedLog::Inconsistent { node: broken.node, broken }.into());
+        }
+        // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
+        // connection open.
+        if let Some(lost) = state.current.take().filter(Current::has_timed_out) {
+            state.silent = Some(lost.address);
+        }
+        if let Some(next_dial) = state.next_dial {
+            runtime::sleep(next_dial.saturating_duration_since(Instant::now())).await;
+        }
+        let dialer = self.dialer(&state);
+        let dialed = dialer.dial().await;
+        state.next_dial = match &dialed {
+            Err(ConnectError::NodeMissed { .. }) => {
+                state.misses.next().map(|wait| Instant::now() + wait / DIALS_PER_BACKOFF)
+            }
+            _ => None,
+        };
+        let dialed = dialed?;
+        state.misses = RetryBackoff::default();
+        let connection = dialed.connection.clone();
+        self.adopt(&mut state, dialed)?;
+        Ok(connection)
+    }
+
+    fn broken_log(&self) -> Option<Arc<LogBroken>> {
+        let of = |node: &PublicKey| self.client.logs().broken_since(node, self.created);
+        match self.pin.get()? {
+            Pin::Node(node) => of(node),
+            Pin::Fleet(_) => self.nodes.find_used(of),
+        }
+    }
+
     fn dialer(&self, state: &ChannelState) -> Dialer {
         Dialer {
             client: Arc::clone(&self.client),
@@ -426,7 +526,9 @@ impl ChannelInner {
         state: &mut ChannelState,
         dialed: Dialed,
     ) -> Result<Option<Current>, ConnectError> {
-        state.pin_node(&self.node, &dialed.connection)?;
+        if let Pin::Fleet(_) = state.pin(&self.pin, &dialed.connection)? {
+            self.nodes.note(&dialed.connection);
+        }
         let failover = dialed.address.has_alternatives.then(|| {
             let failover = Failover::new(&dialed, self.dialer(state));
             AbortOnDropHandle::new(runtime::spawn(fail_over(Arc::downgrade(self), failover)))
@@ -452,23 +554,27 @@ impl ChannelState {
         self.connection().filter(|open| open.is_open()).cloned()
     }
 
-    /// Pins the node of `connection`, or fails if another node is pinned.
-    fn pin_node(
-        &mut self,
-        node: &OnceLock<PublicKey>,
-        connection: &Connection,
-    ) -> Result<(), ConnectError> {
+    /// Pins the node of `connection` or its fleet, or fails if another one is pinned.
+    fn pin(&mut self, pin: &OnceLock<Pin>, connection: &Connection) -> Result<Pin, ConnectError> {
         let shown = connection.node();
-        let expected = *node.get_or_init(|| shown);
-        if expected != shown {
-            return Err(Untrusted::OtherNode { expected, shown }.into());
-        }
+        let pin = *pin.get_or_init(|| connection.fleet().map_or(Pin::Node(shown), Pin::Fleet));
+        let trust = match pin {
+            Pin::Node(expected) if expected != shown => {
+                return Err(Untrusted::OtherNode { expected, shown }.into());
+            }
+            Pin::Fleet(fleet) if connection.fleet() != Some(fleet) => {
+                return Err(Untrusted::NotInFleet { fleet, shown }.into());
+            }
+            Pin::Fleet(fleet) => Trust::Fleet(fleet),
+            Pin::Node(_) if self.trust.fleet().is_some() => self.trust,
+            Pin::Node(root) => Trust::Known { root, number: connection.keys().number },
+        };
         // A CA check must run on every connection, because the certificate's key need not be in the
         // node's key list.
         if connection.trusted_by() != TrustedBy::Authorities {
-            self.trust = Trust::Known { root: shown, number: connection.keys().number };
+            self.trust = trust;
         }
-        Ok(())
+        Ok(pin)
     }
 }
 
@@ -598,7 +704,7 @@ async fn fail_over(channel: Weak<ChannelInner>, failover: Failover) {
             return;
         }
         let to = other.address.socket;
-        // [CLU-46] The silent connection stays unless the other one leads to the same node.
+        // [CLU-46] The silent connection stays unless the other one leads to the same node or fleet.
         let Ok(Some(old)) = channel.adopt(&mut state, other) else { continue };
         tracing::info!(from = %old.address.socket, %to, "left an address that does not respond");
         // Requests in flight fail as on any lost connection, and are resent if that is safe.
@@ -623,6 +729,8 @@ fn retry_deadline(request: &PreparedRequest) -> u64 {
 
 /// With a `retry-after` of one second, a restarting service has two seconds to return.
 const SERVICE_ATTEMPTS: u32 = 3;
+/// About 80 dials then fit into a request's 30 seconds. They all miss one of 20 random nodes with a chance of 2%.
+const DIALS_PER_BACKOFF: u32 = 4;
 /// Time to fetch the outcome of a forwarded write. It is the grace period of one attempt.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(limits::HEADER_TIMEOUT);
 /// Extra time for the node's own timeout response to arrive.

@@ -27,6 +27,7 @@ use crate::quic::exchange::ResponseLimits;
 use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::system;
+use crate::trust::known_fleets::KnownFleets;
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
 use crate::url;
@@ -58,6 +59,8 @@ pub struct ClientConfig {
     /// Credentials for automatic login. If set, the client opens a session when a node requires
     /// one, and then repeats the call.
     pub login: Option<Login>,
+    /// The revoked nodes of each fleet. In memory by default.
+    pub fleets: Arc<KnownFleets>,
 }
 
 impl ClientConfig {
@@ -73,6 +76,7 @@ impl ClientConfig {
             logs: Arc::default(),
             sessions: Arc::default(),
             login: None,
+            fleets: Arc::default(),
         }
     }
 }
@@ -88,6 +92,7 @@ impl fmt::Debug for ClientConfig {
             .field("logs", &self.logs)
             .field("sessions", &self.sessions)
             .field("login", &self.login)
+            .field("fleets", &self.fleets)
             .finish()
     }
 }
@@ -122,6 +127,7 @@ pub struct Client {
     logs: Arc<KnownLogs>,
     sessions: Arc<Sessions>,
     login: Option<Login>,
+    fleets: Arc<KnownFleets>,
     /// [IDY-7] A client is one persona, with its own connections, sockets, tickets and address
     /// tokens.
     tls: TlsSessions,
@@ -155,6 +161,7 @@ impl Client {
             logs,
             sessions,
             login,
+            fleets,
         } = config;
         let initial = token.as_deref().map(Token::new).transpose()?;
         Ok(Self {
@@ -165,6 +172,7 @@ impl Client {
             logs,
             sessions,
             login,
+            fleets,
             tls: TlsSessions::new(),
             endpoints: Mutex::default(),
             connections: Mutex::default(),
@@ -212,12 +220,17 @@ impl Client {
         let logs = Arc::clone(&self.logs);
         let numbers = Arc::clone(&self.numbers);
         let mut wire = Wire::new(established, self.limits, logs, numbers);
+        wire.fleet = trust.fleet_of(&wire.keys());
+        if let Some(fleet) = wire.fleet {
+            self.fleets.admit(fleet, &wire.keys()).inspect_err(|_| wire.distrust())?;
+        }
         wire.mark_if_local()?;
         let identity = &self.identity;
         let tokens = &self.tokens;
         let login = self.login.clone();
         let mut authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
         authenticator.write_observer = self.write_observer;
+        authenticator.fleets = Arc::clone(&self.fleets);
         authenticator.resume_session().await;
         Ok(Connection::new(authenticator))
     }
@@ -333,7 +346,12 @@ impl Client {
             transport.keep_alive_interval(Some(interval));
         }
         let config = profile.config(transport);
-        let mut connecting = self.endpoint(address)?.connect_with(config, address, host)?;
+        let endpoint = match trust.fleet() {
+            // A load balancer picks a node for each source port, so each dial needs its own.
+            Some(_) => system::udp_endpoint(wildcard(address)).map_err(ConnectError::Socket)?,
+            None => self.endpoint(address)?,
+        };
+        let mut connecting = endpoint.connect_with(config, address, host)?;
         let started = Instant::now();
         let replied = timeout(CONNECT_TIMEOUT, connecting.handshake_data()).await;
         replied.map_err(|_elapsed| explain_silence(address))?.map_err(handshake_error)?;
@@ -391,7 +409,12 @@ impl Client {
             }
             Err(error) => {
                 quic.close(quic::varint(CloseCode::UNTRUSTED), b"");
-                Err(error.into())
+                Err(match (trust, error) {
+                    (Trust::FleetNode { root, .. }, Untrusted::OtherNode { .. }) => {
+                        ConnectError::NodeMissed { node: root }
+                    }
+                    _ => error.into(),
+                })
             }
         }
     }
@@ -442,7 +465,7 @@ const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
         Trust::Authorities => CaCheck::Required,
         // No authority attests a loopback address.
         Trust::FirstUse if !address.ip().is_loopback() => CaCheck::Optional,
-        Trust::FirstUse | Trust::Pinned(_) | Trust::Known { .. } => CaCheck::Skip,
+        _ => CaCheck::Skip,
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Address {
     /// The name that resolved to `socket`.
     pub(super) host: String,
     pub(super) socket: SocketAddr,
-    /// Whether other addresses may lead to other members of a cluster.
+    /// Whether other addresses may lead to other members of a cluster, or another dial to another node of a fleet.
     pub(super) has_alternatives: bool,
 }
 
@@ -80,7 +80,8 @@ impl Dialer {
         let mut sockets =
             found.map_err(|source| ConnectError::Lookup { host: self.host.clone(), source })?;
         sockets.sort_by_key(|socket| self.silent.as_ref().is_some_and(|it| it.socket == *socket));
-        let has_alternatives = is_listed || are_several_machines(&sockets);
+        let has_alternatives =
+            is_listed || self.trust.fleet().is_some() || are_several_machines(&sockets);
         let dial = |socket| {
             self.clone().dial_address(Address { host: self.host.clone(), socket, has_alternatives })
         };
@@ -122,7 +123,7 @@ where
 const fn says_more(error: &ConnectError, earlier: &ConnectError) -> bool {
     match error {
         _ if !error.is_retryable() => true,
-        ConnectError::Refused => earlier.is_retryable(),
+        ConnectError::Refused | ConnectError::NodeMissed { .. } => earlier.is_retryable(),
         _ => matches!(earlier, ConnectError::NoRoute { .. }),
     }
 }

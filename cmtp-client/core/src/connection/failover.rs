@@ -1,4 +1,4 @@
-//! Detects that a member of a cluster has failed, and connects to another. See
+//! Detects that a member of a cluster or a node of a fleet has failed, and connects to another. See
 //! `cmtp-spec/spec/31-cluster.md`.
 
 use std::time::Duration;
@@ -72,6 +72,11 @@ impl Failover {
     /// Connects to another address. Returns `None` if that fails, or if the monitored one works.
     async fn dial_other(&self) -> Option<Dialed> {
         let other = self.dialer.dial().await.ok()?;
+        // One address leads to all nodes of a fleet, so only the monitored connection can show that its own is back.
+        if self.dialer.trust.fleet().is_some() {
+            sleep(self.patience()).await;
+            return Some(other);
+        }
         if other.address.socket == self.address.socket {
             return None;
         }

@@ -80,7 +80,8 @@ impl ProofRequest {
         seal: &Seal,
         keys: &Verified<KeyList>,
     ) -> Result<Bytes, ProofRequestError> {
-        Self::prove_with(seal, keys, |request| request.send(channel)).await
+        let channel = channel.at_node(keys.root);
+        Self::prove_with(seal, keys, |request| request.send(&channel)).await
     }
 
     pub(super) async fn prove_with<F: Future<Output = Result<Bytes, ProofRequestError>>>(

@@ -1,8 +1,10 @@
 //! The node that evidence is requested from, over QUIC or HTTPS.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_codec::fleet::Certificate;
 use cmtp_codec::inline::BadProof;
 use cmtp_codec::{KeyList, PublicKey, Seal, Verified};
 
@@ -14,7 +16,7 @@ use crate::https::{HttpsError, HttpsNode};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum EvidenceSource {
-    /// A node at the other end of a channel.
+    /// A node or a fleet at the other end of a channel.
     Quic(Channel),
     /// A node or a fleet behind its listener.
     Https(HttpsNode),
@@ -27,6 +29,9 @@ impl EvidenceSource {
     /// See [`ProofRequestError`].
     pub async fn key_list(&self, seal: &Seal) -> Result<Arc<Verified<KeyList>>, ProofRequestError> {
         match self {
+            Self::Quic(channel) if channel.fleet().is_some() => {
+                Ok(at_signer(channel, seal).connect_within(SEARCH_TIMEOUT).await?.keys())
+            }
             Self::Quic(channel) => Ok(channel.connect().await.map_err(ChannelError::from)?.keys()),
             Self::Https(node) => {
                 let root = signer(seal)?;
@@ -61,7 +66,7 @@ impl EvidenceSource {
         seal: &Seal,
     ) -> Result<Bytes, ProofRequestError> {
         match self {
-            Self::Quic(channel) => request.send(channel).await,
+            Self::Quic(channel) => request.send(&at_signer(channel, seal)).await,
             Self::Https(node) => request.post(node, &signer(seal)?).await,
         }
     }
@@ -82,6 +87,9 @@ impl EvidenceSource {
 /// Returns whether `source` may have made `seal`.
 pub async fn may_have_signed(source: &EvidenceSource, seal: &Seal) -> bool {
     match source {
+        EvidenceSource::Quic(channel) if channel.fleet().is_some() => {
+            seal.keys.as_ref().and_then(Certificate::of).map(|it| it.fleet) == channel.fleet()
+        }
         EvidenceSource::Quic(channel) => {
             channel.node().await.is_none_or(|it| Some(it) == signer(seal).ok())
         }
@@ -89,7 +97,15 @@ pub async fn may_have_signed(source: &EvidenceSource, seal: &Seal) -> bool {
     }
 }
 
+/// Returns the channel to the node that has made `seal`, because no other node of a fleet has its log.
+fn at_signer(channel: &Channel, seal: &Seal) -> Channel {
+    seal.keys.as_ref().map_or_else(|| channel.clone(), |it| channel.at_node(it.root))
+}
+
 fn signer(seal: &Seal) -> Result<PublicKey, HttpsError> {
     let root = seal.keys.as_ref().map(|it| it.root);
     root.ok_or_else(|| HttpsError::Usage("the proof has no key list".to_owned()))
 }
+
+/// Time to reach one node of a fleet.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);

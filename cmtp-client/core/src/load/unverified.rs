@@ -65,7 +65,7 @@ impl Channel {
         request: Request,
     ) -> Result<UnverifiedResponse, Result<Answer, ChannelError>> {
         let request = self.prepare(request).await.map_err(Err)?;
-        let seen = match self.connect().await {
+        let seen = match self.at_node(request.audience()).connect().await {
             Ok(connection) => connection.read_unverified(&request).await,
             Err(_) => Ok(None),
         };

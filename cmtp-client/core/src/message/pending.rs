@@ -84,6 +84,7 @@ impl PreparedRequest {
             attempts: Attempts::default(),
             names_events: false,
             input: None,
+            source: None,
         })
     }
 }

@@ -42,6 +42,15 @@ pub struct Request {
     inline_token: Option<[u8; 16]>,
     names_events: bool,
     secrets: Option<Arc<Secrets>>,
+    /// Set if this replaces a request to another node of a fleet.
+    replaced: Option<Replaced>,
+}
+
+/// The values that a request takes from the one that it replaces.
+#[derive(Clone, Copy, Debug)]
+struct Replaced {
+    message_id: [u8; 16],
+    not_after: u64,
 }
 
 impl Request {
@@ -60,6 +69,7 @@ impl Request {
             inline_token: None,
             names_events: false,
             secrets: None,
+            replaced: None,
         }
     }
 
@@ -144,11 +154,25 @@ impl Request {
     /// Sets the message id, a UUIDv7, and makes the request's bytes deterministic.
     ///
     /// Use this if you can't store a [`PreparedRequest`] until the retry. The request takes its
-    /// time from the id and is valid from that time.
+    /// time from the id and is valid from that time. A write with such an id can't be sent to a fleet.
     #[must_use]
     pub const fn repeatable(mut self, id: Uuid) -> Self {
         self.id = Some(id);
         self
+    }
+
+    /// Returns a copy that gets the message id and the deadline of `replaced`.
+    pub(crate) fn like(&self, replaced: &PreparedRequest) -> Self {
+        let PreparedRequest { message_id, not_after, .. } = *replaced;
+        Self { replaced: Some(Replaced { message_id, not_after }), ..self.clone() }
+    }
+
+    /// [FLT-29] Rejects a write whose id its user has supplied. An earlier attempt may have run at another node.
+    pub(crate) fn check_for_fleet(&self) -> Result<(), PrepareError> {
+        match self.id.is_some() && self.target.is_write() {
+            true => Err(PrepareError::RepeatableInFleet),
+            false => Ok(()),
+        }
     }
 
     /// States whether the request refers to events by their numbers.
@@ -193,9 +217,11 @@ impl Request {
         let message_id = self
             .inline_token
             .map_or(message_id, |it| cmtp_codec::inline::message_id(&it, message_id));
+        let message_id = self.replaced.map_or(message_id, |it| it.message_id);
         let public_salt = self.public_salt.map_or_else(|| salts.next(), Ok)?;
         let mut origin = Layer::new(Step::ORIGIN, identity.did(), now, public_salt);
         let not_after = now.saturating_add(clock::micros(self.valid_for));
+        let not_after = self.replaced.map_or(not_after, |it| it.not_after);
         // [LAY-8] The origin MUST carry each of `message-id`, `audience`, `target` and `not-after`.
         let target = self.target.target().as_bytes();
         let mut values =
@@ -253,6 +279,7 @@ impl Request {
             audience,
             sent_before: false,
             input: None,
+            source: None,
         }))
     }
 }
@@ -331,6 +358,8 @@ pub struct PreparedRequest {
     pub(crate) names_events: bool,
     /// Set for a duplex call.
     pub(crate) input: Option<Arc<InputReceiver>>,
+    /// In a fleet: the request from which this one can be built for another node.
+    pub(crate) source: Option<Arc<Request>>,
 }
 
 impl PreparedRequest {
@@ -428,6 +457,13 @@ pub enum PrepareError {
     /// The identity's key is outside of this process, as in a browser, and gave no signature.
     #[error("the identity's external key failed to sign")]
     Signer,
+    /// A write to a fleet has an id from its user, as from [`Request::repeatable`].
+    #[error(
+        "the write was not sent: the nodes of a fleet can't recognize a repeated id or \
+         Idempotency-Key, so a retry could run it twice; send it without one, or call an API that \
+         takes the key itself"
+    )]
+    RepeatableInFleet,
 }
 
 impl PrepareError {

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
 
 use crate::quic::control::ControlError;
@@ -84,6 +85,14 @@ pub enum ConnectError {
         /// The UDP port.
         port: u16,
     },
+    /// Another node responded in place of the only node of the fleet that can take the request.
+    #[error(
+        "only the node {node} can take this request, and the fleet's load balancer leads to others"
+    )]
+    NodeMissed {
+        /// The root key of the wanted node.
+        node: PublicKey,
+    },
     /// The peer's control stream failed or violated the protocol.
     #[error(transparent)]
     Control(#[from] ControlError),
@@ -111,6 +120,7 @@ impl ConnectError {
             | Self::TimedOut { .. }
             | Self::Stalled { .. }
             | Self::NoRoute { .. }
+            | Self::NodeMissed { .. }
             | Self::Unanswered { .. } => true,
             Self::Control(error) => error.is_retryable(),
             Self::Tls(_)

@@ -30,6 +30,8 @@ pub(crate) struct Wire {
     pub(crate) trusted_by: TrustedBy,
     /// The node's root key.
     pub(crate) node: PublicKey,
+    /// The key of the fleet as whose node it is trusted.
+    pub(crate) fleet: Option<PublicKey>,
     limits: ResponseLimits,
     /// The node's latest key list.
     keys: watch::Receiver<Arc<Verified<KeyList>>>,
@@ -80,6 +82,7 @@ impl Wire {
             settings,
             trusted_by,
             node,
+            fleet: None,
             limits,
             keys,
             goaway,

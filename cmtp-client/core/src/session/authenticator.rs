@@ -22,9 +22,8 @@ use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
 use crate::quic::wire::Wire;
 use crate::session::log_gate::LogGate;
-use crate::session::{
-    Again, Handshake, Login, LoginError, Session, Sessions, SessionsError, sharing,
-};
+use crate::session::{Handshake, Login, LoginError, Session, Sessions, SessionsError, sharing};
+use crate::trust::known_fleets::KnownFleets;
 
 /// Supplies the token for the requests of one connection.
 ///
@@ -47,6 +46,7 @@ pub(crate) struct Authenticator {
     session_lock: Mutex<()>,
     pub(super) log_gate: LogGate,
     pub(crate) write_observer: Option<WriteObserver>,
+    pub(crate) fleets: Arc<KnownFleets>,
 }
 
 impl Authenticator {
@@ -80,6 +80,7 @@ impl Authenticator {
             session_lock: Mutex::default(),
             log_gate: LogGate::default(),
             write_observer: None,
+            fleets: Arc::default(),
         };
         if let Some(token) = &token {
             authenticator.show(token);
@@ -246,11 +247,11 @@ impl Authenticator {
     /// [SES-19] Opens a session if the user allowed that.
     async fn open_session(&self) -> bool {
         let node = self.wire().node;
-        let again = || self.sessions().find(&node).ok().flatten()?.again;
-        let login = match (&self.login, again()) {
+        let approved = self.sessions().approved(&node, self.wire().fleet);
+        let login = match (&self.login, &approved) {
             (Some(login), _) => login.clone(),
-            // Request no more than the scope that the user agreed to.
-            (None, Some(Again { scope })) => {
+            (None, Some(approved)) => {
+                let scope = approved.scope.clone();
                 Login { scope, recovery: self.identity().recovery(), outside: Vec::new() }
             }
             (None, None) => return false,
@@ -267,7 +268,12 @@ impl Authenticator {
                     session = older.unwrap_or(session);
                 }
                 self.use_session(&session);
-                let session = Session { again: again(), ..session };
+                if let Some(approved) = approved {
+                    session.again = approved.again;
+                    // A login that the user has allowed just now is an approval of its own.
+                    let earlier = approved.fleet.filter(|_| self.login.is_none());
+                    session.fleet = earlier.or(session.fleet);
+                }
                 self.check_stored(self.sessions().keep(&node, session.clone()), session);
                 true
             }

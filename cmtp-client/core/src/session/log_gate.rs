@@ -11,7 +11,7 @@ use cmtp_codec::log::Growth;
 use cmtp_spec::{JournalMode, Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::message::error::CallError;
 use crate::message::request::Request;
@@ -31,6 +31,8 @@ pub(crate) struct LogGate {
     is_refresh_scheduled: AtomicBool,
     /// Held while the checkpoint is requested, so that concurrent calls wait for the result.
     probing: Mutex<()>,
+    /// Set once a fleet's node has responded to the first request for its roster.
+    roster: OnceCell<()>,
 }
 
 impl Authenticator {
@@ -119,7 +121,13 @@ impl Authenticator {
     pub(crate) async fn store_first_checkpoint(&self) {
         if self.log_gate.is_due.load(Ordering::Relaxed) {
             let _elapsed = timeout(FIRST_CHECKPOINT_TIMEOUT, self.wire().log_seen()).await;
+            let _elapsed = timeout(FIRST_CHECKPOINT_TIMEOUT, self.learn_first_revocations()).await;
         }
+    }
+
+    /// Requests the roster of the node's fleet, once for each connection.
+    async fn learn_first_revocations(&self) {
+        self.log_gate.roster.get_or_init(|| self.learn_revocations().map(drop)).await;
     }
 
     /// Requests the node's checkpoint, and stores it if the log only grew.
@@ -141,6 +149,11 @@ impl Authenticator {
         let target = Fqmn::parse(&format!("{}:[{known}]", binding::LOG_CHECKPOINT));
         let request =
             Request::new(target.map_err(|_never| CallError::Lost)?).journal(JournalMode::NONE);
+        self.probe(request).await
+    }
+
+    /// Sends a request with the current token. It neither waits for the log nor starts a login.
+    pub(super) async fn probe(&self, request: Request) -> Result<Answer, CallError> {
         let request = self.prepare(request).await?;
         ResponseReader::call(self.wire(), &request, &self.current()).await
     }
@@ -149,9 +162,13 @@ impl Authenticator {
 /// Stores a newer checkpoint after a delay. The node sends one only at the start of a connection, so
 /// a client that stays connected could otherwise miss the loss of everything since.
 async fn refresh(authenticator: Weak<Authenticator>) -> Option<()> {
+    if let Some(of_fleet) = authenticator.upgrade().filter(|it| it.wire().fleet.is_some()) {
+        of_fleet.learn_first_revocations().await;
+    }
     sleep(Duration::from_secs(limits::CHECKPOINT_REFRESH)).await;
     let authenticator = authenticator.upgrade()?;
     authenticator.log_gate.is_refresh_scheduled.store(false, Ordering::Relaxed);
+    authenticator.learn_revocations().await;
     authenticator.store_newest_checkpoint().await
 }
 

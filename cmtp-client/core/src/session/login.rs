@@ -26,7 +26,7 @@ use crate::quic::error::ConnectError;
 use crate::quic::response_reader::ResponseReader;
 use crate::quic::wire::Wire;
 use crate::session::sessions::difference;
-use crate::session::{LoginError, Session, Sessions};
+use crate::session::{FleetApproval, LoginError, Session, Sessions};
 
 /// The credentials and the requested scope for a login.
 #[derive(Clone, Default)]
@@ -85,6 +85,8 @@ pub struct LoginOptions {
 pub struct Offered {
     handshake: Handshake,
     offer: Offer,
+    /// Whether the login has the token of an identity provider.
+    has_provider: bool,
     parties: Parties,
     transcript: Transcript,
     cookie: Vec<u8>,
@@ -162,7 +164,8 @@ impl Handshake {
             grant_seconds: confirm.grant_seconds,
             token_seconds: confirm.token_seconds,
         };
-        Ok(Offered { handshake: self.clone(), offer, parties, transcript, cookie })
+        let has_provider = !login.outside.is_empty();
+        Ok(Offered { handshake: self.clone(), offer, has_provider, parties, transcript, cookie })
     }
 
     /// Obtains a new token for a grant that has not expired.
@@ -172,7 +175,7 @@ impl Handshake {
         let signature = self.sign(&parties, Transcript::of_renewal(&renew)).await?;
         let reply = self.send(binding::SESSION_RENEW, renew, Some(signature), None).await?;
         let renewed = reply.session(session.grant, &parties)?;
-        Ok(Session { again: session.again.clone(), ..renewed })
+        Ok(Session { again: session.again.clone(), fleet: session.fleet.clone(), ..renewed })
     }
 
     /// Submits a revocation signed by a recovery key.
@@ -187,6 +190,9 @@ impl Handshake {
     }
 
     pub(crate) fn draft(&self, request: Request) -> Result<Draft, PrepareError> {
+        if self.wire.fleet.is_some() {
+            request.check_for_fleet()?;
+        }
         let (node, now) = (self.wire.node, clock::now());
         request.draft(&self.identity, node, now, self.sessions.node_time(&node, now))
     }
@@ -273,13 +279,17 @@ impl Offered {
     /// # Errors
     /// [`LoginError`].
     pub async fn consent(self) -> Result<Session, LoginError> {
-        let Self { handshake, parties, transcript, cookie, .. } = self;
+        let Self { handshake, offer, has_provider, parties, transcript, cookie } = self;
         let consent = Consent::GIVEN.to_bytes();
         let transcript = transcript.then(&consent);
         let signature = handshake.sign(&parties, transcript).await?;
         let target = binding::SESSION_CONSENT;
         let reply = handshake.send(target, consent, Some(signature), Some(cookie)).await?;
-        reply.session(GrantName::of(transcript), &parties)
+        let session = reply.session(GrantName::of(transcript), &parties)?;
+        // [FLT-28] Without the provider's token, another node would grant something else.
+        let until = if has_provider { 0 } else { session.ends };
+        let fleet = handshake.wire.fleet.map(|it| FleetApproval::new(it, offer.scope, until));
+        Ok(Session { fleet, ..session })
     }
 }
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::home::{Home, HomeLock, storage};
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::session::LoginError;
+use crate::session::{FleetApproval, LoginError};
 
 /// A persona's grant at a node, with its latest token.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub struct Session {
     pub renew_at: u64,
     /// The user's consent to log in again automatically when the session expires, if given.
     pub again: Option<Again>,
+    /// Set if the node is in a fleet.
+    pub fleet: Option<FleetApproval>,
 }
 
 /// Advance consent to open a new session without prompting the user.
@@ -46,7 +48,7 @@ impl Session {
         let token = Token::new(token).ok()?;
         let half_lifetime = half_lifetime(token.unverified_begin()?, token.unverified_expiry()?)?;
         let renew_at = clock::now().saturating_add(half_lifetime);
-        Some(Self { token, grant, ends, renew_at, again: None })
+        Some(Self { token, grant, ends, renew_at, again: None, fleet: None })
     }
 
     /// Returns how far the node's clock was ahead when the token arrived, in microseconds. The
@@ -113,6 +115,8 @@ struct SessionFile {
     renew_at: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     again: Option<Again>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fleet: Option<FleetApproval>,
 }
 
 impl Sessions {
@@ -238,6 +242,7 @@ impl Sessions {
             ends: session.ends,
             renew_at: session.renew_at,
             again: session.again,
+            fleet: session.fleet,
         };
         let written = Home::new(store.directory()).create().and_then(|()| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -329,8 +334,8 @@ impl SessionStore {
         let file = text.and_then(|text| serde_json::from_str::<SessionFile>(&text).ok());
         let session = file.and_then(|file| {
             let token = Token::new(&file.token).ok()?;
-            let SessionFile { grant, ends, renew_at, again, .. } = file;
-            Some(Session { token, grant, ends, renew_at, again })
+            let SessionFile { grant, ends, renew_at, again, fleet, .. } = file;
+            Some(Session { token, grant, ends, renew_at, again, fleet })
         });
         session.map(Some).ok_or_else(|| SessionsError::Malformed { path: path.to_owned() })
     }

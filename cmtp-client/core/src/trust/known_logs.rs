@@ -75,6 +75,8 @@ pub enum LogSeen {
 #[derive(Debug, thiserror::Error)]
 #[error("{fault}{}", evidence_suffix(evidence.as_ref()))]
 pub struct LogBroken {
+    /// The root key of the log's node.
+    pub node: PublicKey,
     /// The inconsistency.
     pub fault: GrowthError,
     /// The file that stores both checkpoints, if there is a home directory.
@@ -295,7 +297,7 @@ impl KnownLogs {
     /// Records an inconsistency. It counts even if its evidence can't be saved.
     fn broken(&self, node: &PublicKey, shown: &Growth, fault: GrowthError) -> LogSeen {
         let evidence = self.store.as_ref().and_then(|store| save_evidence(store, node, shown).ok());
-        let broken = Arc::new(LogBroken { fault, evidence });
+        let broken = Arc::new(LogBroken { node: *node, fault, evidence });
         let found = (Instant::now(), Arc::clone(&broken));
         self.broken.lock().unwrap_or_else(PoisonError::into_inner).insert(*node, found);
         self.inconsistency.send_replace(Some(Arc::clone(&broken)));

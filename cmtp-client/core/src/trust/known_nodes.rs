@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 
 use crate::home::Home;
 use crate::trust::KnownNode;
@@ -16,13 +17,39 @@ use crate::url;
 /// The pinned nodes, by `host:port`.
 ///
 /// They are stored in the `known_nodes` file of the home directory. Each line is
-/// `host:port did number`, with the number of the last key list seen.
+/// `host:port did number`, with the number of the last key list seen, or `host:port fleet-id`.
 #[derive(Clone, Debug)]
 pub struct KnownNodes {
     home: Home,
-    nodes: BTreeMap<String, KnownNode>,
+    nodes: BTreeMap<String, Known>,
     /// The user's comment lines, which start with `#`.
     comments: Vec<String>,
+}
+
+/// The node or the fleet at one address.
+#[derive(Clone, Copy, Debug)]
+struct Known {
+    pin: Pin,
+    /// The number of a node's last key list.
+    number: u64,
+}
+
+impl Known {
+    fn node(self) -> Option<KnownNode> {
+        Some(KnownNode { root: self.pin.node()?, number: self.number })
+    }
+
+    const fn key(self) -> PublicKey {
+        match self.pin {
+            Pin::Node(key) | Pin::Fleet(key) => key,
+        }
+    }
+}
+
+impl From<KnownNode> for Known {
+    fn from(node: KnownNode) -> Self {
+        Self { pin: Pin::Node(node.root), number: node.number }
+    }
 }
 
 impl KnownNodes {
@@ -50,7 +77,7 @@ impl KnownNodes {
             let malformed = || KnownNodesError::Malformed { path: path.clone(), line };
             let (place, node) = parse(text).ok_or_else(malformed)?;
             // Two different nodes at one address are ambiguous.
-            if nodes.insert(place, node).is_some_and(|before: KnownNode| before.root != node.root) {
+            if nodes.insert(place, node).is_some_and(|before: Known| before.pin != node.pin) {
                 return Err(KnownNodesError::Twice { path, line });
             }
         }
@@ -59,17 +86,22 @@ impl KnownNodes {
 
     /// Returns the node that is known at `host` and `port`.
     pub fn lookup(&self, host: &str, port: u16) -> Option<KnownNode> {
-        self.nodes.get(&url::authority(host, port)).copied()
+        self.nodes.get(&url::authority(host, port))?.node()
     }
 
-    /// Returns whether the node with this root key is known at any address.
+    /// Returns the node or the fleet that is known at `host` and `port`.
+    pub fn pin_at(&self, host: &str, port: u16) -> Option<Pin> {
+        self.nodes.get(&url::authority(host, port)).map(|known| known.pin)
+    }
+
+    /// Returns whether the node or the fleet with this key is known at any address.
     pub fn holds(&self, root: &PublicKey) -> bool {
-        self.nodes.values().any(|node| node.root == *root)
+        self.nodes.values().any(|known| known.key() == *root)
     }
 
     /// Returns the root keys of all known nodes.
     pub fn roots(&self) -> impl Iterator<Item = PublicKey> {
-        self.nodes.values().map(|node| node.root)
+        self.nodes.values().filter_map(|known| known.pin.node())
     }
 
     /// Returns the addresses of each node, for `Expectations::known_nodes`.
@@ -82,7 +114,7 @@ impl KnownNodes {
     pub fn addresses(&self) -> Result<BTreeMap<PublicKey, Vec<String>>, KnownNodesError> {
         let mut addresses = BTreeMap::<_, Vec<_>>::new();
         for (place, node) in &self.nodes {
-            addresses.entry(node.root).or_default().push(place.clone());
+            addresses.entry(node.key()).or_default().push(place.clone());
         }
         if !addresses.is_empty() {
             for (did, key) in KnownDomains::in_home(&self.home).keys()? {
@@ -97,7 +129,7 @@ impl KnownNodes {
     /// # Errors
     /// [`KnownNodesError::Changed`] if another node is known there, or [`KnownNodesError::Io`].
     pub fn pin(&mut self, host: &str, port: u16, node: KnownNode) -> Result<(), KnownNodesError> {
-        self.change(host, port, node, Existing::Keep)
+        self.change(host, port, node.into(), Existing::Keep)
     }
 
     /// Pins `node` at `host` and `port`, and replaces any other node. Call this only with the
@@ -111,14 +143,32 @@ impl KnownNodes {
         port: u16,
         node: KnownNode,
     ) -> Result<(), KnownNodesError> {
-        self.change(host, port, node, Existing::Replace)
+        self.change(host, port, node.into(), Existing::Replace)
+    }
+
+    /// Pins the fleet with the key `fleet` at `host` and `port`.
+    #[cfg_attr(not(feature = "keyring"), expect(dead_code, reason = "only `Caller` uses it"))]
+    pub(crate) fn pin_fleet(
+        &mut self,
+        host: &str,
+        port: u16,
+        fleet: PublicKey,
+    ) -> Result<(), KnownNodesError> {
+        let pin = Pin::Fleet(fleet);
+        let existing = match self.pin_at(host, port) {
+            Some(before) if before == pin => return Ok(()),
+            // Only the user's own pin leads to another fleet than the known one.
+            Some(_) => Existing::Replace,
+            None => Existing::Keep,
+        };
+        self.change(host, port, Known { pin, number: 0 }, existing)
     }
 
     fn change(
         &mut self,
         host: &str,
         port: u16,
-        node: KnownNode,
+        node: Known,
         existing: Existing,
     ) -> Result<(), KnownNodesError> {
         let path = self.home.file(FILE);
@@ -128,25 +178,26 @@ impl KnownNodes {
         let mut now = Self::load(&self.home)?;
         let place = url::authority(host, port);
         let number = match now.nodes.get(&place) {
-            Some(known) if known.root == node.root => known.number.max(node.number),
+            Some(known) if known.pin == node.pin => known.number.max(node.number),
             Some(known) if existing == Existing::Keep => {
                 return Err(KnownNodesError::Changed {
                     place,
-                    known: known.root,
-                    shown: node.root,
+                    known: known.key(),
+                    shown: node.key(),
                 });
             }
             _ => node.number,
         };
-        now.nodes.insert(place, KnownNode { number, ..node });
+        now.nodes.insert(place, Known { number, ..node });
         write_whole(&path, now.to_text().as_bytes(), Existing::Replace).map_err(failed)?;
         *self = now;
         Ok(())
     }
 
     fn to_text(&self) -> String {
-        let line = |(place, node): (&String, &KnownNode)| {
-            format!("{place} {} {}\n", node.root, node.number)
+        let line = |(place, node): (&String, &Known)| match node.pin {
+            Pin::Node(root) => format!("{place} {root} {}\n", node.number),
+            fleet @ Pin::Fleet(_) => format!("{place} {fleet}\n"),
         };
         let comments = self.comments.iter().map(|comment| format!("{comment}\n"));
         comments.chain(self.nodes.iter().map(line)).collect()
@@ -206,12 +257,13 @@ impl KnownNodesError {
     }
 }
 
-fn parse(line: &str) -> Option<(String, KnownNode)> {
+fn parse(line: &str) -> Option<(String, Known)> {
     let mut words = line.split_whitespace();
     let (place, did) = (words.next()?, words.next()?);
     // The number is optional, for lines written by hand.
     let number = words.next().map_or(Some(0), |number| number.parse().ok())?;
-    let node = KnownNode { root: text::did(did).ok()?, number };
+    let pin = text::did(did).map(Pin::Node).or_else(|_| did.parse()).ok()?;
+    let node = Known { pin, number };
     (words.next().is_none() && place.contains(':')).then(|| (place.to_ascii_lowercase(), node))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use cmtp_client_core::connection::channel::after_attempt;
+use cmtp_client_core::connection::channel::{Sending, after_attempt};
 use cmtp_client_core::connection::retry::RetryBackoff;
 use cmtp_client_core::in_process::{CutCause, has_started_input};
 use cmtp_client_core::{Answer, CallError, Channel, ChannelError, PreparedRequest, Streaming};
@@ -92,19 +92,20 @@ impl Relay {
     pub(crate) async fn send(&self, channel: &Channel) -> Result<NodeResponse, Problem> {
         let (mut backoff, mut is_unknown) = (RetryBackoff::default(), false);
         let mut retry_until = None;
+        let mut sending = Sending::exclusive(channel, &self.request);
         let failed = |error: ChannelError, is_unknown| {
             Problem::from_error(&after_attempt(error, is_unknown), self.is_write)
         };
         loop {
             let left = retry_until.map_or(CONNECT_TIMEOUT, |until| until - Instant::now());
             let opening = async {
-                let connection = channel.connect_within(left).await;
+                let connection = sending.connect_within(left).await;
                 let connection = connection.map_err(|error| failed(error, is_unknown))?;
-                Ok::<_, Problem>(
-                    timeout(OPEN_TIMEOUT, connection.open_prepared(&self.request)).await,
-                )
+                let opened =
+                    timeout(OPEN_TIMEOUT, connection.open_prepared(sending.request())).await;
+                Ok::<_, Problem>((connection, opened))
             };
-            let opened = tokio::select! {
+            let (connection, opened) = tokio::select! {
                 biased;
                 // After an attempt that may have arrived, only the node knows the outcome.
                 () = self.departed(), if !is_unknown => return Err(unsent()),
@@ -121,6 +122,8 @@ impl Relay {
                 Ok(received) => return received.ok_or_else(unsent),
                 Err(error) => error,
             };
+            sending.note_error(&connection, &error);
+            drop(connection);
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
             let may_repeat = self.is_write || !self.is_api_post && !is_unknown;
             // [DUP-13] A client MUST NOT send the origin again once it has received a CREDIT.

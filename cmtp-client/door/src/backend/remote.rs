@@ -177,8 +177,10 @@ impl RemoteNode {
         }
         recording.append(streaming.take_recorded()).await;
         let recorded = recording.finish().await;
+        // In a fleet, it may have been signed for another node than `relay.request`.
+        let origin = streaming.request().origin().clone();
         let ending = streaming.finish().await.map_err(failed)?;
-        let outline = into_outline(ending, relay.request.origin().clone());
+        let outline = into_outline(ending, origin);
         let outline = outline.ok_or_else(|| failed(CallError::Lost))?;
         Ok(Received::Complete(
             Complete::Outline(Box::new(outline), None),

@@ -176,7 +176,9 @@ impl From<CallUrlError> for Error {
     fn from(error: CallUrlError) -> Self {
         match error {
             CallUrlError::Channel(error) => Self::of_channel(&error, false),
-            CallUrlError::Unknown { .. } => Self::new(ErrorKind::Untrusted, error),
+            CallUrlError::Unknown { .. } | CallUrlError::UnknownFleet { .. } => {
+                Self::new(ErrorKind::Untrusted, error)
+            }
             error => Self::usage(error),
         }
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cmtp_client::{KnownLogs, LogBroken, UntrustedLog};
-use cmtp_codec::PublicKey;
 use tokio::sync::watch;
 
 use crate::error::{Error, ErrorKind};
@@ -13,23 +12,26 @@ use crate::error::{Error, ErrorKind};
 /// The client compares them on every connection, after the node has accepted a token.
 /// The default finds no inconsistency, for a caller that does not follow the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogGuard(Option<(PublicKey, watch::Receiver<Option<Arc<LogBroken>>>)>);
+pub(crate) struct LogGuard(Option<watch::Receiver<Option<Arc<LogBroken>>>>);
 
 impl LogGuard {
-    pub(crate) fn new(logs: &KnownLogs, node: PublicKey) -> Self {
-        Self(Some((node, logs.inconsistency())))
+    pub(crate) fn new(logs: &KnownLogs) -> Self {
+        Self(Some(logs.inconsistency()))
     }
 
     /// [QUI-28] A client MUST inform its user of an inconsistent log.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let Some((node, inconsistency)) = &self.0 else { return Ok(()) };
+        let Some(inconsistency) = &self.0 else { return Ok(()) };
         let Some(broken) = inconsistency.borrow().clone() else { return Ok(()) };
-        Err(Error::new(ErrorKind::Untrusted, UntrustedLog::Inconsistent { node: *node, broken }))
+        Err(Error::new(
+            ErrorKind::Untrusted,
+            UntrustedLog::Inconsistent { node: broken.node, broken },
+        ))
     }
 
     /// Waits for an inconsistency. Returns `false` if the client is dropped first.
     pub(crate) async fn wait_until_broken(self) -> bool {
-        let Some((_, mut inconsistency)) = self.0 else { return false };
+        let Some(mut inconsistency) = self.0 else { return false };
         inconsistency.wait_for(Option::is_some).await.is_ok()
     }
 }

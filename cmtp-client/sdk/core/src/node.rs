@@ -103,11 +103,11 @@ impl Node {
         });
         let caller = caller.await.map_err(Error::usage)??;
         let channel = caller.channel(&url).await?;
-        let did = channel.node().await.ok_or_else(Error::closed)?;
-        let log = LogGuard::new(caller.logs(), did);
+        let pin = channel.pin().ok_or_else(Error::closed)?;
+        let log = LogGuard::new(caller.logs());
         channel.check_log().await.map_err(|error| Error::of_channel(&error, false))?;
         let shared =
-            Shared::new(caller.home().clone(), Some(caller), did.into(), log, options.connections);
+            Shared::new(caller.home().clone(), Some(caller), pin, log, options.connections);
         shared.close_if_log_breaks();
         Ok(Self { transport: Transport::Quic(channel), shared })
     }

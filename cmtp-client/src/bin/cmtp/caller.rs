@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, bail};
 use clap::Args;
 use cmtp_base::clock;
 use cmtp_client::https::{HttpsNode, HttpsUrl};
@@ -44,7 +44,7 @@ pub(crate) struct CallerArgs {
     /// CMTP_TOKEN is ignored.
     #[arg(long, env = "CMTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// DID that the node must have, such as did:key:z6Mk… or did:web:example.com
+    /// DID that the node must have, such as did:key:z6Mk… or did:web:example.com, or the ID of its fleet
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
     pub(crate) pin: Option<Pin>,
     /// If the node requires a session, open one without prompting and retry.
@@ -53,9 +53,9 @@ pub(crate) struct CallerArgs {
 }
 
 impl CallerArgs {
-    /// Returns the pinned node. [`Self::caller`] rejects a fleet.
-    pub(crate) fn pin(&self) -> Option<PublicKey> {
-        self.pin.and_then(Pin::node)
+    /// Returns the pinned node or fleet.
+    pub(crate) const fn pin(&self) -> Option<Pin> {
+        self.pin
     }
 
     /// Opens the listener at `url`.
@@ -71,7 +71,6 @@ impl CallerArgs {
 
     /// Loads the identity and the token. Without a stored identity, generates an ephemeral one.
     pub(crate) fn caller(&self) -> anyhow::Result<Caller> {
-        ensure!(self.pin.and_then(Pin::fleet).is_none(), did_web::NEEDS_NODE);
         let mut options = options();
         options.persona = self.persona.name().map(str::to_owned);
         // `CMTP_TOKEN= cmtp call …` overrides an exported token with none.

@@ -8,7 +8,7 @@ use cmtp_client::{
     CallUrlError, Caller, Channel, ChannelError, ConnectError, KnownNode, KnownNodes, NodeUrl,
     Untrusted,
 };
-use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_spec::binding;
 
 use crate::caller::CallerArgs;
@@ -20,7 +20,7 @@ use crate::exit::{Failure, Outcome};
 pub(crate) fn with_channel(
     caller: &Caller,
     url: &Endpoint,
-    pin: Option<PublicKey>,
+    pin: Option<Pin>,
     work: impl AsyncFnOnce(&Channel) -> Outcome,
 ) -> Outcome {
     block_on(async {
@@ -69,11 +69,11 @@ pub(crate) struct Patience {
 pub(crate) async fn connect(
     caller: &Caller,
     url: &Endpoint,
-    pin: Option<PublicKey>,
+    pin: Option<Pin>,
     Patience { retry_for, idle_timeout }: Patience,
 ) -> Outcome<Channel> {
     let mut pinned = NodeUrl::clone(url);
-    pinned.did = url.pinned_did(pin);
+    pinned.set_pin(url.required_pin(pin));
     let caller = caller.reopen(idle_timeout).map_err(Failure::usage)?;
     let connected = caller.connect(&pinned, retry_for).await;
     connected.map_err(|error| {
@@ -105,7 +105,7 @@ pub(crate) fn has_stalled(failure: &Failure) -> bool {
 fn explain(
     error: ChannelError,
     url: &Endpoint,
-    pin: Option<PublicKey>,
+    pin: Option<Pin>,
     before: Option<KnownNode>,
 ) -> anyhow::Error {
     let address = url.authority();

@@ -171,5 +171,5 @@ fn explain_certificate(error: &CertificateError) -> String {
 /// The `did:web` arguments of this process. A command gets only their keys from clap.
 static USED: Mutex<Vec<Pin>> = Mutex::new(Vec::new());
 
-pub(crate) const NEEDS_NODE: &str = "this needs the DID of one node; a fleet serves only HTTPS, and `cmtp verify` checks its proofs";
+const NEEDS_NODE: &str = "this needs the DID of one node, and not the ID of a fleet";
 const TIMEOUT: Duration = Duration::from_secs(20);

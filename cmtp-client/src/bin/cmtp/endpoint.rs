@@ -11,6 +11,7 @@ use anyhow::{anyhow, bail};
 use clap::Args;
 use cmtp_client::https::HttpsUrl;
 use cmtp_client::{NodeUrl, PeerRef, UrlError, text};
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::binding;
@@ -99,28 +100,28 @@ impl Endpoint {
         })
     }
 
-    /// Returns the DID that the node must have, and the name of its source.
+    /// Returns the DID or the fleet that the node must have, and the name of its source.
     ///
     /// A DID in a URL argument overrides `--pin`, which overrides a DID in `CMTP_URL`.
-    pub(crate) fn pinned(&self, pin: Option<PublicKey>) -> Option<(PublicKey, &'static str)> {
+    pub(crate) fn pinned(&self, pin: Option<Pin>) -> Option<(Pin, &'static str)> {
         let pin = pin.map(|did| (did, "--pin"));
-        let in_argument = self.url.did.filter(|_| !self.is_default).map(|did| (did, "the URL"));
+        let in_argument = self.url.pin().filter(|_| !self.is_default).map(|did| (did, "the URL"));
         in_argument.or(pin).or_else(|| {
             // An invalid variable is an error only if the command needs it.
             let node = Self::from_env().ok().flatten()?.url;
             let is_same = node.host.eq_ignore_ascii_case(&self.host) && node.port == self.port;
-            Some((node.did.filter(|_| is_same)?, VARIABLE))
+            Some((node.pin().filter(|_| is_same)?, VARIABLE))
         })
     }
 
-    /// Returns the DID that the node must have.
-    pub(crate) fn pinned_did(&self, pin: Option<PublicKey>) -> Option<PublicKey> {
+    /// Returns the DID or the fleet that the node must have.
+    pub(crate) fn required_pin(&self, pin: Option<Pin>) -> Option<Pin> {
         self.pinned(pin).map(|(did, _source)| did)
     }
 
     /// Returns the argument that makes a command expect `did` instead of the current DID.
     pub(crate) fn pin_argument(&self, did: &PublicKey) -> String {
-        if self.url.did.is_some() && !self.is_default {
+        if self.url.pin().is_some() && !self.is_default {
             // `--pin` would have no effect.
             let peer = self.peer.as_ref().filter(|_| !self.url.path.starts_with('@'));
             let peer = peer.map(|peer| format!("@{peer}/")).unwrap_or_default();
@@ -240,7 +241,7 @@ fn resembles_url(argument: &str) -> bool {
     let port = elements.next().and_then(|it| it.parse::<u32>().ok());
 
     let has_scheme = ["cmtp", "cmtps", "http", "https"].contains(&first) && head.contains(':');
-    let has_did = first.contains('@') || first == "did" && head.contains('@');
+    let has_did = first.contains('@') || ["did", "fleet"].contains(&first) && head.contains('@');
     let is_ipv4 = first.contains('.') && first.chars().all(|it| it == '.' || it.is_ascii_digit());
     let is_ipv6 = first.starts_with('[') || head.parse::<Ipv6Addr>().is_ok();
     let is_host = first.is_empty() || first == "localhost" || is_ipv4 || is_ipv6;

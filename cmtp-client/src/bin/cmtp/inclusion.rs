@@ -72,9 +72,10 @@ pub(crate) async fn with_receipt(
     };
     // The checkpoint from the start of the connection does not cover the entry.
     if let EvidenceSource::Quic(channel) = source {
+        let channel = root.map_or_else(|| channel.clone(), |it| channel.at_node(it));
         let _elapsed = timeout_at(until, channel.store_checkpoint()).await;
-        if let Some((node, broken)) = root.zip(channel.broken_log()) {
-            return Err(Failure::invalid(UntrustedLog::Inconsistent { node, broken }));
+        if let Some(broken) = channel.broken_log() {
+            return Err(Failure::invalid(UntrustedLog::Inconsistent { node: broken.node, broken }));
         }
     }
     Ok(verified)

@@ -53,7 +53,7 @@ pub(super) async fn describe(
         let has_texts = texts.is_some();
         let mut links = texts.unwrap_or(stored);
         call["masked"] = json!(mask_secrets(&mut links, MaskDepth::Decoded) || has_texts);
-        let verify = || evaluate(start.clone(), &Expectations::of_node(node)).exchange;
+        let verify = || evaluate(start.clone(), &Expectations::of(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
             let mut replay = exchange.replay.into_inner();
             let root = Root::of(&replay.message);

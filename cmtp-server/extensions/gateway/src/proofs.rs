@@ -18,9 +18,10 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client_core::evidence::ExportFormat;
 use cmtp_client_door::{CallResponse, Problem};
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::stamp::StampFile;
-use cmtp_codec::{Frame, KeyList, PublicKey, StoredHeader};
+use cmtp_codec::{Frame, KeyList, StoredHeader};
 use cmtp_spec::limits;
 use cmtp_view::{Expectations, evaluate};
 use futures::future::BoxFuture;
@@ -132,7 +133,7 @@ impl Format {
 /// A proof that is being read.
 pub struct Proof {
     /// The node that has signed it.
-    pub node: PublicKey,
+    pub node: Pin,
     pub file_name: String,
     /// The node's key list, if the proof is partial and the source has one.
     pub(crate) keys: Option<KeyList>,
@@ -340,7 +341,7 @@ async fn page_or_download(proof: Proof, account: &Arc<Account>) -> Result<Respon
         if !is_whole {
             return None;
         }
-        let exchange = evaluate(stored.clone(), &Expectations::of_node(node)).exchange?;
+        let exchange = evaluate(stored.clone(), &Expectations::of(node)).exchange?;
         Some(Bytes::from(cmtp_view::page_with_download(&exchange.replay, &name, &stored)))
     };
     let rendering = async {

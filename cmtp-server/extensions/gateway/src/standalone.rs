@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cmtp_client_door::{Gateway, Problem, RoutesError};
-use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_server_core::access::issuers::{IssuerOpenError, Issuers};
 use cmtp_server_core::config::{ApiKeyFile, Config, ProxyNetwork, WebOrigin};
 use futures::future::{BoxFuture, FutureExt};
@@ -106,8 +106,8 @@ struct OnlySite {
 }
 
 impl SharedDoor {
-    /// Creates a door for the node `node`. `gateway` must have an API, and a scope that includes all of it.
-    pub fn new(gateway: Arc<Gateway>, node: PublicKey, config: SharedDoorConfig) -> Self {
+    /// Creates a door for the node or fleet `node`. `gateway` must have an API, and a scope that includes all of it.
+    pub fn new(gateway: Arc<Gateway>, node: Pin, config: SharedDoorConfig) -> Self {
         let proofs =
             ProofFiles::new(Arc::clone(&gateway), config.proofs, node, &config.proof_secret);
         let site = Site::new(gateway, proofs);

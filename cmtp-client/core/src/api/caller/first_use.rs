@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_codec::fleet::Pin;
+
 use crate::api::caller::{CallUrlError, Caller};
 use crate::connection::Connection;
 use crate::connection::channel::{Channel, ChannelError};
@@ -27,8 +29,10 @@ impl Caller {
     ) -> Result<Channel, CallUrlError> {
         let known = self.storage().map(KnownNodes::load).transpose()?;
         let before = known.as_ref().and_then(|known| known.lookup(&url.host, url.port));
-        let channel =
-            Channel::new(Arc::clone(&self.client), &url.host, url.port, Trust::of(url.did, before));
+        let pin = url.pin().or_else(|| known.as_ref()?.pin_at(&url.host, url.port));
+        let trust =
+            pin.and_then(Pin::fleet).map_or_else(|| Trust::of(url.did, before), Trust::Fleet);
+        let channel = Channel::new(Arc::clone(&self.client), &url.host, url.port, trust);
         let connection = match retry_for {
             Some(retry_for) => channel.connect_within(retry_for).await?,
             None => channel.connect().await.map_err(ChannelError::from)?,
@@ -36,6 +40,9 @@ impl Caller {
         let is_loopback = connection.remote_address().ip().is_loopback();
         if connection.trusted_by() == TrustedBy::FirstUse && !is_loopback {
             let (place, node) = (url.authority(), connection.node());
+            if let Some(fleet) = connection.fleet().map(Pin::Fleet) {
+                return Err(CallUrlError::UnknownFleet { place, fleet });
+            }
             match self.confirm_node.and_then(|confirm| confirm(&place, &node)) {
                 Some(true) => {}
                 Some(false) => return Err(CallUrlError::Declined(place)),
@@ -61,13 +68,13 @@ impl Caller {
         connection: &Connection,
     ) -> Result<(), CallUrlError> {
         let node = connection.node();
-        let before = known.lookup(&url.host, url.port);
-        let is_new = !known.holds(&node);
+        let before = known.pin_at(&url.host, url.port);
+        let is_new = !known.holds(&connection.fleet().unwrap_or(node));
         if let Err(error) = known.remember(&url.host, url.port, connection) {
             let is_read_only =
                 matches!(&error, KnownNodesError::Io { source, .. } if is_read_only(source));
             // A pinned or known node need not be recorded. Trust on first use depends on the record.
-            match url.did.is_some() || before.is_some() {
+            match url.pin().is_some() || before.is_some() {
                 true if is_read_only => {}
                 true if error.is_retryable() => {
                     self.warn(&format!("can't record the node in known_nodes: {error}"));
@@ -80,12 +87,12 @@ impl Caller {
             return Ok(());
         }
         let address = url.authority();
-        match (before, known.lookup(&url.host, url.port)) {
-            (Some(before), Some(now)) if before.root != now.root => {
-                self.inform(&format!("{address} was {}; pinned it as {node}", before.root));
+        match (before, known.pin_at(&url.host, url.port)) {
+            (Some(before), Some(now)) if before != now => {
+                self.inform(&format!("{address} was {before}; pinned it as {now}"));
             }
             // A node that is already known at another address is not worth a message.
-            (None, Some(_)) if is_new => self.inform(&format!("pinned {address} as {node}")),
+            (None, Some(now)) if is_new => self.inform(&format!("pinned {address} as {now}")),
             _ => {}
         }
         Ok(())

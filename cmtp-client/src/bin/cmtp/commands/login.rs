@@ -1,6 +1,7 @@
 //! `cmtp login`, `cmtp logout` and `cmtp sessions`.
 
 mod device;
+mod fleet;
 mod irma;
 mod provider_http;
 mod providers;
@@ -14,12 +15,15 @@ use clap::Args;
 use cmtp_client::program::StopSignal;
 use cmtp_client::session::{Again, Login as LoginRequest, LoginError, Offer, ScopeTexts, Session};
 use cmtp_client::{Answer, Caller, Channel, Connection, KnownNodes, text};
+use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::session::Message;
 use cmtp_codec::team::{Changed, Invitation};
 use cmtp_spec::{Status, limits};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::json;
 
+pub(crate) use self::fleet::reached_only_part_of_fleet;
 use self::providers::Providers;
 use crate::caller::CallerArgs;
 use crate::connect::with_channel;
@@ -33,7 +37,8 @@ use crate::terminal;
 /// The node states its requirements and offers a scope, which you accept or decline. The resulting
 /// grant lasts for weeks, or by default for a day if you log in with an identity provider. Calls
 /// renew its short-lived tokens automatically. You need only your identity; the operator does not
-/// have to act. Your previous session at this node from this machine is closed.
+/// have to act. Your previous session at this node from this machine is closed. At a fleet,
+/// one login covers all nodes, unless it needs an identity provider.
 ///
 ///   cmtp login cmtp://127.0.0.1
 ///   cmtp login cmtp://node.example --yes
@@ -82,6 +87,9 @@ pub(crate) struct Login {
 ///
 ///   cmtp logout cmtp://node.example
 ///   cmtp logout cmtp://node.example --all     # also sessions opened on other machines
+///
+/// At a fleet, this closes the session at each node that this machine has used. With --all, it then
+/// exits 1, because other machines may have used other nodes.
 ///
 /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error (the
 /// local session is still removed).
@@ -140,6 +148,10 @@ impl Login {
             caller.sessions().keep(&node, session.clone()).map_err(Failure::usage)?;
             if let Some(before) = before.filter(|before| before.grant != session.grant) {
                 replace(&connection, &before, &session).await;
+            }
+            if let Some(id) = connection.fleet() {
+                fleet::note_login(id, &session);
+                fleet::close_sessions(&caller, channel, Some(node), false).await?;
             }
             if let Some(invitation) = &invitation {
                 offer.groups.extend(join(&connection, &session, invitation).await?);
@@ -256,6 +268,9 @@ impl Logout {
         let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let ended = with_channel(&caller, &url, self.caller.pin(), async |channel| {
+            if let Some(id) = channel.fleet() {
+                return self.leave_fleet(&caller, channel, id).await;
+            }
             let connection = channel.connect().await.map_err(Failure::no_node)?;
             let (persona, node) = (caller.identity().did(), connection.node());
             let found = caller.sessions().find(&node).map_err(Failure::usage)?;
@@ -288,24 +303,32 @@ impl Logout {
         ended
     }
 
-    /// Removes the local session of an unreachable node, identified by its pinned or known DID.
+    /// Removes the local sessions of an unreachable node or fleet, identified by its pinned or known ID.
     fn forget(&self, caller: &Caller, url: &Endpoint) -> Outcome<()> {
         let known = caller.storage().map(KnownNodes::load).transpose();
         let known = known.map_err(Failure::no_node)?;
-        let known = known.and_then(|known| known.lookup(&url.host, url.port));
-        let node = url.pinned_did(self.caller.pin()).or(known.map(|known| known.root));
-        let Some(node) = node else { return Ok(()) };
-        let Some(session) = caller.sessions().find(&node).map_err(Failure::usage)? else {
-            return Ok(());
+        let known = known.and_then(|known| known.pin_at(&url.host, url.port));
+        let sessions = match url.required_pin(self.caller.pin()).or(known) {
+            Some(Pin::Fleet(id)) => caller.sessions().in_fleet(id),
+            Some(Pin::Node(node)) => {
+                caller.sessions().find(&node).map(|it| Vec::from_iter(it.map(|it| (node, it))))
+            }
+            None => return Ok(()),
         };
-        caller.sessions().forget(&node).map_err(Failure::usage)?;
-        let ends = date(session.ends);
-        eprintln!(
-            "cmtp: removed the local session at {node}; the node was not told, and accepts it \
-             until {ends}"
-        );
+        for (node, session) in sessions.map_err(Failure::usage)? {
+            caller.sessions().forget(&node).map_err(Failure::usage)?;
+            note_untold(node, &session);
+        }
         Ok(())
     }
+}
+
+fn note_untold(node: PublicKey, session: &Session) {
+    let ends = date(session.ends);
+    eprintln!(
+        "cmtp: removed the local session at {node}; the node was not told, and accepts it until \
+         {ends}"
+    );
 }
 
 impl ListSessions {

@@ -9,7 +9,6 @@ use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::evidence::{EvidenceSource, ProofRequest, ProofRequestError};
 use cmtp_client::{Existing, write_whole};
-use cmtp_codec::fleet::Pin;
 use cmtp_codec::log::parse_log_origin;
 use cmtp_codec::stamp::{Stamp, StampFile, StampSubject};
 use cmtp_codec::{Digest, Message, Replay, Verdict, Verified};
@@ -67,7 +66,7 @@ impl Prove {
         let url = self.node.url()?;
         let name = self.file.display().to_string();
         let bytes = terminal::read_file(&name, limits::STORED_MAX)?;
-        let pin = url.pinned_did(self.caller.pin()).map(Pin::Node).or(self.caller.pin);
+        let pin = url.required_pin(self.caller.pin());
         let pin = pin.or_else(|| url.https().and_then(crate::https::pinned));
         let saved = verify::replay(bytes, pin).map_err(|it| it.about(name.clone()))?;
         let limit = self.timeout;

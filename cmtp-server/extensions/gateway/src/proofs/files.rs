@@ -8,7 +8,7 @@ use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use cmtp_client_door::{CallResponse, Gateway, Problem, ProofFile};
-use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::http::DoorUser;
 use data_encoding::HEXLOWER;
 use futures::future::BoxFuture;
@@ -24,7 +24,7 @@ use crate::proofs::{Proof, ProofOwner, ProofSource, incomplete, not_yours, unrea
 pub(crate) struct ProofFiles {
     gateway: Arc<Gateway>,
     directory: PathBuf,
-    node: PublicKey,
+    node: Pin,
     key: hmac::Key,
 }
 
@@ -32,7 +32,7 @@ impl ProofFiles {
     pub(crate) fn new(
         gateway: Arc<Gateway>,
         directory: PathBuf,
-        node: PublicKey,
+        node: Pin,
         secret: &[u8; 32],
     ) -> Self {
         Self { gateway, directory, node, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }

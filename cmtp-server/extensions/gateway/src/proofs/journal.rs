@@ -122,7 +122,7 @@ impl JournalProofs {
                 let (part, pieces) = next(&node, pieces).await.map_err(io::Error::other)?;
                 Ok(Some((part, (node, pieces))))
             });
-        Ok(Proof { node: signer, file_name, keys, length, start, rest: rest.fuse().boxed() })
+        Ok(Proof { node: signer.into(), file_name, keys, length, start, rest: rest.fuse().boxed() })
     }
 
     /// Converts a proof that this node has just read from its journal.

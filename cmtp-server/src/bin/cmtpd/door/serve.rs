@@ -218,8 +218,8 @@ impl Serve {
         config: SharedDoorConfig,
     ) -> anyhow::Result<SharedDoor> {
         let channel = self.connect(node, caller).await?;
-        let did = channel.node().await.context("the node has not identified itself")?;
-        let door = SharedDoor::new(self.gateway(state, &config, channel)?, did, config);
+        let pin = channel.pin().context("the node has not identified itself")?;
+        let door = SharedDoor::new(self.gateway(state, &config, channel)?, pin, config);
         let is_local = self.node.is_none() && !cluster::is_member(&node.data);
         let is_new = is_local && enrol::install_policy(state, node)?;
         let started = Instant::now();
@@ -257,7 +257,7 @@ impl Serve {
                 ))
             };
             let mut url = self.node.clone().map_or_else(local, Ok)?;
-            url.did = self.pin.or(url.did);
+            url.set_pin(self.pin.map(Into::into).or(url.pin()));
             match caller.channel(&url).await {
                 Ok(channel) => return Ok(channel),
                 Err(CallUrlError::Unknown { place, node }) => bail!(

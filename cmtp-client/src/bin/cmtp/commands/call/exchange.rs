@@ -11,6 +11,7 @@ use cmtp_client::evidence::EvidenceSource;
 use cmtp_client::{
     Answer, CallError, Channel, ChannelError, Pending, PreparedRequest, Request, Streaming, Style,
 };
+use cmtp_client_core::connection::channel::call_until_deadline;
 use cmtp_codec::log::Policy;
 use cmtp_codec::{LogInclusion, Replay, Verified};
 use cmtp_spec::Status;
@@ -119,8 +120,7 @@ impl Call {
             return Ok(result);
         }
         if self.retry.is_some() {
-            let prepared = channel.prepare(request).await.map_err(failed)?;
-            let response = self.send(context, &prepared).await.map_err(failed)?;
+            let response = call_until_deadline(channel, request).await.map_err(failed)?;
             return self.show(context, &response).await;
         }
         let streaming = channel.open(request).await.map_err(failed)?;

@@ -60,10 +60,8 @@ impl Page {
         socket: &std::path::Path,
         proofs: Option<&std::path::Path>,
     ) -> anyhow::Result<Launcher> {
-        let unlisted = match proofs.zip(channel.node().await) {
-            Some((proofs, node)) => {
-                load_recent(gateway.recent(), proofs, node).context("--open")?
-            }
+        let unlisted = match proofs.zip(channel.pin()) {
+            Some((proofs, pin)) => load_recent(gateway.recent(), proofs, pin).context("--open")?,
             None => 0,
         };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("--open")?;
@@ -117,7 +115,11 @@ impl Page {
 
     /// Sends a read to the node, and returns the verified response.
     async fn request(&self, request: Request) -> Result<Answer, PageError> {
-        let result = timeout(TIMEOUT, self.channel.call(request)).await;
+        Self::request_on(&self.channel, request).await
+    }
+
+    async fn request_on(channel: &Channel, request: Request) -> Result<Answer, PageError> {
+        let result = timeout(TIMEOUT, channel.call(request)).await;
         let late =
             "The node has not finished its response. Try again, or stream it with cmtp call.";
         let result = result.map_err(|_elapsed| (StatusCode::GATEWAY_TIMEOUT, late.to_owned()))?;
@@ -134,7 +136,7 @@ async fn access(State(page): State<Arc<Page>>, code: String) -> Result<String, S
 
 async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, PageError> {
     page.check(&headers)?;
-    let did = page.channel.node().await.map(|node| node.to_string());
+    let did = page.channel.pin().map(|pin| pin.to_string());
     Ok(as_json(
         &json!({ "did": did, "address": page.address, "you": page.caller.identity().did().to_string() }),
     ))

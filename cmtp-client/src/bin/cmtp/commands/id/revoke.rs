@@ -71,6 +71,9 @@ impl Revoke {
                 result.map_err(|error| login::failed(error).about(address()))?;
                 let node = connection.node();
                 eprintln!("{node} at {} has permanently revoked {}", address(), statement.persona);
+                if connection.fleet().is_some() {
+                    return Err(login::reached_only_part_of_fleet(statement.persona));
+                }
                 Ok(Exit::Success)
             });
             // Continue after a failure: the stolen key works at the other nodes too.

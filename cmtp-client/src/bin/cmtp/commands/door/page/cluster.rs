@@ -17,10 +17,10 @@ use crate::rejection::Rejection;
 impl Page {
     /// Lists the members, with the state of each one's cosignature. A single node has none.
     pub(super) async fn cluster(&self) -> Result<Value, PageError> {
-        let growth = self.growth(0).await?;
+        let connection = self.channel.connect().await.map_err(bad_gateway)?;
+        let growth = self.growth(&connection, 0).await?;
         let growth = growth.ok_or_else(|| (StatusCode::NOT_FOUND, NO_CHECKPOINT.to_owned()))?;
         let checkpoint = &growth.checkpoint;
-        let connection = self.channel.connect().await.map_err(bad_gateway)?;
         // [CLU-27] The name under which a member cosigns.
         let prefix = format!("cmtp/{}/member/", connection.node().multibase());
         let mut view = json!({

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use cmtp_client::evidence::EvidenceSource;
-use cmtp_client::{LogSeen, Request, UntrustedLog};
+use cmtp_client::{Connection, LogSeen, Request, UntrustedLog};
 use cmtp_codec::log::{Checkpoint, Growth, NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Fqmn, LogInclusion, PublicKey};
 use cmtp_spec::{Status, binding};
@@ -22,7 +22,8 @@ use crate::rejection::Rejection;
 impl Page {
     /// Returns a warning if the log has been inconsistent at any time since the door started.
     pub(super) async fn alarm(&self) -> Option<String> {
-        let (node, broken) = (self.channel.node().await?, self.channel.broken_log()?);
+        let broken = self.channel.broken_log()?;
+        let node = broken.node;
         Some(format!("{}, and restart this door", UntrustedLog::Inconsistent { node, broken }))
     }
 
@@ -35,9 +36,9 @@ impl Page {
         let (keys, caller) = (connection.keys(), Arc::clone(&self.caller));
         let last = caller.logs().last(&connection.node()).map_err(bad_gateway)?;
         let known = last.as_ref().map_or(0, |it| it.untrusted().size);
-        let shown = match self.growth(known).await? {
+        let shown = match self.growth(&connection, known).await? {
             // A log that lost entries has no proof from that size. Its checkpoint gives its size.
-            None => self.growth(0).await?,
+            None => self.growth(&connection, 0).await?,
             shown => shown,
         };
         let shown = shown.ok_or_else(|| (StatusCode::NOT_FOUND, NO_CHECKPOINT.to_owned()))?;
@@ -69,12 +70,17 @@ impl Page {
         )
     }
 
-    /// Fetches the newest checkpoint with a consistency proof, or `None` if `from` exceeds its
-    /// size.
-    pub(super) async fn growth(&self, from: u64) -> Result<Option<Growth>, PageError> {
+    /// Fetches the newest checkpoint of the node of `connection` with a consistency proof, or `None`
+    /// if `from` exceeds its size.
+    pub(super) async fn growth(
+        &self,
+        connection: &Connection,
+        from: u64,
+    ) -> Result<Option<Growth>, PageError> {
         let target = Fqmn::parse(&format!("{}:[{from}]", binding::LOG_CHECKPOINT));
         let target = target.map_err(bad_gateway)?;
-        let response = self.request(Request::new(target.clone())).await?;
+        let channel = self.channel.at_node(connection.node());
+        let response = Self::request_on(&channel, Request::new(target.clone())).await?;
         match (Rejection::of(&response), response.status()) {
             (None, _) => {
                 let body = response.body().unwrap_or_default();
@@ -91,8 +97,7 @@ impl Page {
 
     /// Adds an inclusion proof to a stored exchange.
     pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, PageError> {
-        let saved =
-            verify::replay(stored.clone(), self.channel.node().await).map_err(bad_gateway)?;
+        let saved = verify::replay(stored.clone(), self.channel.pin()).map_err(bad_gateway)?;
         if saved.standing == LogInclusion::Unlogged {
             return Ok(stored.clone());
         }
