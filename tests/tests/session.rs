@@ -1,5 +1,7 @@
 //! The session lifecycle, from the command line and from the library.
 
+mod external_key;
+
 use std::cell::Cell;
 use std::fs;
 use std::process::Output;

@@ -1,6 +1,6 @@
 //! Caller identities: Ed25519 keys, stored or ephemeral.
 
-mod key;
+pub(crate) mod key;
 #[cfg(feature = "keyring")]
 pub(crate) mod keyring;
 pub(crate) mod token;
@@ -16,8 +16,7 @@ use cmtp_codec::{PublicKey, RecoveryCommitment, Signature, SignatureError, Signi
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use zeroize::Zeroizing;
 
-use crate::identity::key::Key;
-use crate::message::request::PrepareError;
+use crate::identity::key::{Key, NotSigned};
 use crate::system::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use crate::system::error::Unspecified;
 use crate::system::hmac;
@@ -185,7 +184,7 @@ impl Identity {
         &'a self,
         usage: &'a str,
         payload: &'a [u8],
-    ) -> impl Future<Output = Result<Signature, PrepareError>> + 'a {
+    ) -> impl Future<Output = Result<Signature, NotSigned>> + 'a {
         self.key.sign(usage, payload)
     }
 }
@@ -209,11 +208,9 @@ where
 }
 
 /// Returns the private key of `identity`, with which a door signs the input of a duplex call.
-///
-/// # Errors
-/// [`PrepareError::Signer`] if the key is external.
-pub fn signing_key(identity: &Identity) -> Result<&SigningKey, PrepareError> {
-    identity.key().map(Arc::as_ref).ok_or(PrepareError::Signer)
+/// Returns `None` if the key is external.
+pub fn signing_key(identity: &Identity) -> Option<&SigningKey> {
+    identity.key().map(Arc::as_ref)
 }
 
 impl fmt::Debug for Identity {

@@ -12,7 +12,7 @@ use data_encoding::BASE64URL_NOPAD;
 use tokio::sync::OnceCell;
 
 use crate::identity::Identity;
-use crate::message::request::PrepareError;
+use crate::identity::key::NotSigned;
 
 /// An access token. Only the issuing node can verify it, so the client treats it as opaque.
 ///
@@ -160,7 +160,7 @@ impl Credentials {
     }
 
     /// Returns the AUTH frame with token and proof. The first call signs the proof.
-    pub(crate) async fn shown(&self) -> Result<Bytes, PrepareError> {
+    pub(crate) async fn shown(&self) -> Result<Bytes, NotSigned> {
         let sign = || async {
             let proof = self.identity.sign(uses::AUTH, &self.payload).await?;
             Ok(encode(Auth::Shown { proof, token: self.token.bytes.clone() }))

@@ -12,7 +12,8 @@ use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, 
 use cmtp_spec::{FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Step, limits, uses};
 use uuid::{Builder, Uuid};
 
-use crate::identity::{Identity, REPEATED, signing_key};
+use crate::identity::key::NotSigned;
+use crate::identity::{Identity, REPEATED};
 use crate::message::attempts::Attempts;
 use crate::message::input::{InputReceiver, InputSender, input_channel};
 
@@ -326,7 +327,7 @@ impl Draft {
     pub(crate) fn sign_now(mut self, identity: &Identity) -> Result<PreparedRequest, PrepareError> {
         let head = self.0.head();
         if let Some(signature) = self.signature() {
-            *signature = signing_key(identity)?.sign(uses::LAYER, &head.0);
+            *signature = identity.key().ok_or(NotSigned)?.sign(uses::LAYER, &head.0);
         }
         Ok(self.0)
     }
@@ -470,6 +471,12 @@ impl PrepareError {
     /// Always returns `false`, because the cause is the request itself or the system.
     pub const fn is_retryable(&self) -> bool {
         false
+    }
+}
+
+impl From<NotSigned> for PrepareError {
+    fn from(NotSigned: NotSigned) -> Self {
+        Self::Signer
     }
 }
 

@@ -53,7 +53,7 @@ impl Authentication {
     pub(crate) async fn frame(&self, whole_token: bool) -> Result<Option<Bytes>, PrepareError> {
         match &self.credentials {
             // Boxed, because few requests have the whole token.
-            Some(credentials) if whole_token => Box::pin(credentials.shown()).await.map(Some),
+            Some(credentials) if whole_token => Ok(Some(Box::pin(credentials.shown()).await?)),
             credentials => Ok(credentials.as_ref().map(Credentials::known)),
         }
     }

@@ -202,7 +202,9 @@ impl Handshake {
         parties: &Parties,
         transcript: Transcript,
     ) -> Result<Signature, CallError> {
-        Ok(self.identity.sign(transcript.signature_use(), &parties.payload(transcript)).await?)
+        let payload = parties.payload(transcript);
+        let signed = self.identity.sign(transcript.signature_use(), &payload).await;
+        Ok(signed.map_err(PrepareError::from)?)
     }
 
     fn parties(&self) -> Result<Parties, ConnectError> {

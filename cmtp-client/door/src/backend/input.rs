@@ -86,7 +86,7 @@ impl Input {
         mut chain: InputChain,
         signer: &Identity,
     ) -> Result<(), Problem> {
-        let key = signing_key(signer).map_err(|error| Problem::unavailable(error.to_string()))?;
+        let key = signing_key(signer).ok_or_else(|| Problem::unavailable("the key is external"))?;
         let mut credit = sender.credit().await;
         let Some(parts) = credit.and_then(|_| self.parts.lock().take()) else { return Ok(()) };
         let gather = if self.kind == InputKind::Upload { UPLOAD_GATHER } else { Duration::ZERO };
