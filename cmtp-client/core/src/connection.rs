@@ -1,14 +1,18 @@
 //! A connection to one node. See `cmtp-spec/spec/09-quic.md`.
 
+#[cfg_attr(not(feature = "tunnel"), path = "connection/carrier_disabled.rs")]
+mod carrier;
 pub mod channel;
 pub(crate) mod client;
 pub(crate) mod dial;
 pub(crate) mod failover;
+mod fallback;
 pub(crate) mod lines;
 pub(crate) mod link;
 pub mod retry;
 pub(crate) mod streaming;
 pub(crate) mod tls_sessions;
+mod tunnel;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -91,7 +95,7 @@ impl Connection {
         self.wire().trusted_by
     }
 
-    /// Returns the node's socket address.
+    /// Returns the node's socket address. Its IP address is 192.0.0.8 if only a proxy or a browser knows the real one.
     pub fn remote_address(&self) -> SocketAddr {
         self.wire().quic.remote_address()
     }

@@ -72,7 +72,7 @@ pub use crate::message::salvage::salvage;
 pub use crate::message::target::{CallTarget, CallTargetError};
 pub use crate::message::verifier::{Chunk, ChunkVerdict};
 pub use crate::quic::control::{ControlError, Settings};
-pub use crate::quic::error::ConnectError;
+pub use crate::quic::error::{ConnectError, TunnelFault};
 pub use crate::quic::tls::TlsError;
 pub use crate::trust::known_domains::{KnownDomains, KnownDomainsError};
 pub use crate::trust::known_fleets::KnownFleets;

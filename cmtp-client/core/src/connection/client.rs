@@ -3,26 +3,30 @@
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::clock;
 use cmtp_base::runtime::{self, Instant, timeout};
+use cmtp_base::tunnel::{self, TunnelSocket};
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;
 
 use crate::connection::Connection;
-use crate::connection::dial::Dialer;
+use crate::connection::carrier::Carrier;
+use crate::connection::dial::{Address, Dialer, KEEP_ALIVE};
+use crate::connection::fallback::{HeadStart, Transport};
 use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
+use crate::connection::tunnel::{Listener, Tunnel};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
 use crate::identity::token_source::TokenSource;
 use crate::message::progress::WriteObserver;
 use crate::quic;
 use crate::quic::control::Control;
-use crate::quic::error::ConnectError;
+use crate::quic::error::{ConnectError, TunnelFault};
 use crate::quic::exchange::ResponseLimits;
 use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
@@ -132,6 +136,9 @@ pub struct Client {
     /// tokens.
     tls: TlsSessions,
     endpoints: Mutex<Endpoints>,
+    /// Tunnels that may still have datagrams to send.
+    tunnels: Mutex<Vec<Weak<TunnelSocket>>>,
+    is_udp_only: bool,
     /// Connections that may still be open.
     connections: Mutex<Vec<quinn::Connection>>,
     /// The highest key list number seen of each node: `[RCP-2]`.
@@ -175,6 +182,8 @@ impl Client {
             fleets,
             tls: TlsSessions::new(),
             endpoints: Mutex::default(),
+            tunnels: Mutex::default(),
+            is_udp_only: false,
             connections: Mutex::default(),
             numbers: Arc::default(),
             write_observer: None,
@@ -192,8 +201,15 @@ impl Client {
         self
     }
 
-    /// Connects to the node at `address`. `host` is the server name for the certificate authority
-    /// check.
+    /// Makes the client use only UDP, whatever `CMTP_TRANSPORT` says.
+    #[must_use]
+    pub fn without_tunnels(mut self) -> Self {
+        self.is_udp_only = true;
+        self
+    }
+
+    /// Connects to the node at the UDP socket `address`. `host` is the server name for the
+    /// certificate authority check. Unlike [`Client::connect_to`], this never uses a tunnel.
     ///
     /// # Errors
     /// [`ConnectError`] if the peer is unreachable, does not speak CMTP, or does not satisfy
@@ -204,19 +220,21 @@ impl Client {
         host: &str,
         trust: Trust,
     ) -> Result<Connection, ConnectError> {
-        self.connect_with(address, host, trust, None).await
+        let host = host.to_owned();
+        let address = Address { host, socket: address, has_alternatives: false, is_tunnel: false };
+        let connection = self.connect_with(&address, trust, &HeadStart::none()).await?;
+        connection.authenticator.resume_session().await;
+        Ok(connection)
     }
 
-    /// Like [`Client::connect`]. `keep_alive` shortens the interval between keep-alives.
+    /// Connects to one address, and sends no request.
     pub(super) async fn connect_with(
         &self,
-        address: SocketAddr,
-        host: &str,
+        address: &Address,
         trust: Trust,
-        keep_alive: Option<Duration>,
+        head_start: &HeadStart,
     ) -> Result<Connection, ConnectError> {
-        let host = url::without_zone(host);
-        let established = self.establish_with_fallback(address, host, trust, keep_alive).await?;
+        let established = self.establish_with_fallback(address, trust, head_start).await?;
         let logs = Arc::clone(&self.logs);
         let numbers = Arc::clone(&self.numbers);
         let mut wire = Wire::new(established, self.limits, logs, numbers);
@@ -224,19 +242,26 @@ impl Client {
         if let Some(fleet) = wire.fleet {
             self.fleets.admit(fleet, &wire.keys()).inspect_err(|_| wire.distrust())?;
         }
-        wire.mark_if_local()?;
+        if address.is_tunnel {
+            wire.has_certified_host =
+                Listener::of(&address.host, address.socket, trust).needs_certificate;
+        } else {
+            wire.mark_if_local()?;
+        }
         let identity = &self.identity;
         let tokens = &self.tokens;
         let login = self.login.clone();
         let mut authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
         authenticator.write_observer = self.write_observer;
         authenticator.fleets = Arc::clone(&self.fleets);
-        authenticator.resume_session().await;
         Ok(Connection::new(authenticator))
     }
 
     /// Resolves `host`, tries its addresses with staggered starts, and returns the first connection
     /// that succeeds. `host` may also list a cluster's members, as in [`NodeUrl`](crate::NodeUrl).
+    ///
+    /// If UDP gets no reply, a client with the feature `tunnel` also tries the node's HTTPS listener,
+    /// through `HTTPS_PROXY` if that is set. `CMTP_TRANSPORT=udp` or `tcp` selects one of the two.
     ///
     /// # Errors
     /// As [`Client::connect`]. A trust error takes precedence over an unreachable address.
@@ -254,6 +279,13 @@ impl Client {
     /// Returns the caller's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    pub(super) fn transport(&self) -> Result<Transport, ConnectError> {
+        if self.is_udp_only {
+            return Ok(Transport::Udp);
+        }
+        Ok(Transport::from_env()?.unwrap_or(Carrier::DEFAULT_TRANSPORT))
     }
 
     pub(crate) fn shared_identity(&self) -> Arc<Identity> {
@@ -299,9 +331,20 @@ impl Client {
                     runtime::sleep(SEND_POLL).await;
                 }
             }
+            while self.has_unsent_datagrams() {
+                runtime::sleep(SEND_POLL).await;
+            }
         };
         // Give up if the operating system accepts no packets.
         let _elapsed = timeout(SEND_TIMEOUT, sending).await;
+    }
+
+    fn has_unsent_datagrams(&self) -> bool {
+        self.tunnels().iter().filter_map(Weak::upgrade).any(|tunnel| !tunnel.is_flushed())
+    }
+
+    fn tunnels(&self) -> MutexGuard<'_, Vec<Weak<TunnelSocket>>> {
+        self.tunnels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn connections(&self) -> MutexGuard<'_, Vec<quinn::Connection>> {
@@ -312,14 +355,13 @@ impl Client {
     /// trust check.
     async fn establish_with_fallback(
         &self,
-        address: SocketAddr,
-        host: &str,
+        address: &Address,
         trust: Trust,
-        keep_alive: Option<Duration>,
+        head_start: &HeadStart,
     ) -> Result<Established, ConnectError> {
-        let ca_check = ca_check(address, trust);
+        let ca_check = ca_check(address.socket, trust);
         let profile = self.tls.profile(ca_check)?;
-        let established = self.establish(address, host, trust, keep_alive, &profile).await;
+        let established = self.establish(address, trust, head_start, &profile).await;
         // [IDY-9] If the key list lacks the certificate's key, the client MUST discard the session
         // and connect once without it. The node may have a new key.
         match established {
@@ -327,7 +369,7 @@ impl Client {
                 Untrusted::ForeignCertificate { .. } | Untrusted::NotVouched,
             )) if self.tls.forget(&profile) => {
                 let profile = self.tls.profile(ca_check)?;
-                self.establish(address, host, trust, keep_alive, &profile).await
+                self.establish(address, trust, head_start, &profile).await
             }
             established => established,
         }
@@ -335,16 +377,24 @@ impl Client {
 
     async fn establish(
         &self,
-        address: SocketAddr,
-        host: &str,
+        address: &Address,
         trust: Trust,
-        keep_alive: Option<Duration>,
+        head_start: &HeadStart,
         profile: &TlsProfile,
     ) -> Result<Established, ConnectError> {
         let mut transport = transport(self.idle_timeout);
-        if let Some(interval) = keep_alive.filter(|it| *it < self.idle_timeout / KEEP_ALIVES) {
-            transport.keep_alive_interval(Some(interval));
+        if address.has_alternatives && KEEP_ALIVE < self.idle_timeout / KEEP_ALIVES {
+            transport.keep_alive_interval(Some(KEEP_ALIVE));
         }
+        let host = url::without_zone(&address.host);
+        if address.is_tunnel {
+            let listener = Listener::of(host, address.socket, trust);
+            let tunneling =
+                Box::pin(self.establish_in_tunnel(&listener, transport, trust, profile));
+            let established = timeout(TUNNEL_TIMEOUT, tunneling).await;
+            return established.map_err(|_elapsed| listener.error(TunnelFault::TimedOut))?;
+        }
+        let address = address.socket;
         let config = profile.config(transport);
         let endpoint = match trust.fleet() {
             // A load balancer picks a node for each source port, so each dial needs its own.
@@ -355,11 +405,35 @@ impl Client {
         let started = Instant::now();
         let replied = timeout(CONNECT_TIMEOUT, connecting.handshake_data()).await;
         replied.map_err(|_elapsed| explain_silence(address))?.map_err(handshake_error)?;
+        head_start.note_reply();
         // The node has responded, so extend the timeout by the measured round-trip time.
         let limit = CONNECT_TIMEOUT + started.elapsed() * HANDSHAKE_ROUND_TRIPS;
         let authenticated =
             timeout(limit, self.authenticate(connecting, host, trust, profile)).await;
         authenticated.map_err(|_elapsed| ConnectError::Stalled { address })?
+    }
+
+    async fn establish_in_tunnel(
+        &self,
+        listener: &Listener<'_>,
+        mut transport: TransportConfig,
+        trust: Trust,
+        profile: &TlsProfile,
+    ) -> Result<Established, ConnectError> {
+        tunnel::configure_transport(&mut transport);
+        let Tunnel { connecting, socket } =
+            Tunnel::open(listener, profile.config(transport)).await?;
+        {
+            let mut tunnels = self.tunnels();
+            tunnels.retain(|it| it.strong_count() > 0);
+            tunnels.push(Arc::downgrade(&socket));
+        }
+        match self.authenticate(connecting, listener.host, trust, profile).await {
+            Err(ConnectError::Connection(ConnectionError::LocallyClosed)) => {
+                Err(listener.error(TunnelFault::Closed))
+            }
+            established => established,
+        }
     }
 
     /// Completes the handshake, and checks the node's keys against `trust`.
@@ -492,7 +566,9 @@ const NEWER_KEYS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the node's first reply. With quinn's initial RTT of 333 ms, lost initial packets are
 /// retransmitted after about 1 and 3 seconds.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// After that reply, the node's keys take one round trip. Two losses in a row add three and six.
+/// [TUN-20] Time for a tunnel, from its TCP connection to the node's keys.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(limits::TUNNEL_HANDSHAKE_TIMEOUT);
+/// After the node's first reply, its keys take one round trip. Two losses in a row add three and six.
 const HANDSHAKE_ROUND_TRIPS: u32 = 10;
 /// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;

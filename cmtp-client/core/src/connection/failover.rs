@@ -7,6 +7,7 @@ use cmtp_base::runtime::{sleep, timeout};
 
 use crate::connection::Connection;
 use crate::connection::dial::{Address, Dialed, Dialer, HEAD_START, KEEP_ALIVE};
+use crate::connection::fallback::HeadStart;
 
 /// Monitors a connection to a node that has other addresses.
 #[derive(Debug)]
@@ -77,12 +78,12 @@ impl Failover {
             sleep(self.patience()).await;
             return Some(other);
         }
-        if other.address.socket == self.address.socket {
+        if other.address.is_same_member(&self.address) {
             return None;
         }
         // [CLU-46] An outage of all addresses may just have ended. QUIC has backed off by then, so
         // a new handshake shows that sooner than the monitored connection does.
-        let again = self.dialer.clone().dial_address(self.address.clone());
+        let again = self.dialer.clone().dial_address(self.address.clone(), HeadStart::none());
         let is_back = matches!(timeout(self.patience(), again).await, Ok(Ok(_)));
         (!is_back).then_some(other)
     }

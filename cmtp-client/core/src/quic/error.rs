@@ -1,5 +1,6 @@
 //! Connection errors.
 
+use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 
@@ -76,7 +77,7 @@ pub enum ConnectError {
     },
     /// The caller's deadline passed without a response from the node.
     #[error(
-        "no response from {}; {CHECK_NODE}",
+        "no response from {}; {CHECK_NODE}; without UDP, the node needs `cmtpd serve --tunnel`",
         if host.contains(',') { host.clone() } else { format!("{host} port {port}") }
     )]
     Unanswered {
@@ -93,6 +94,25 @@ pub enum ConnectError {
         /// The root key of the wanted node.
         node: PublicKey,
     },
+    /// A tunnel to the node's HTTPS listener failed.
+    #[error("no tunnel to {address}: {cause}")]
+    Tunnel {
+        /// The host and the TCP port.
+        address: String,
+        /// The reason.
+        cause: TunnelFault,
+    },
+    /// Both UDP and the tunnel failed.
+    #[error("{udp}. TCP failed too: {tunnel}")]
+    Unreachable {
+        /// The error of UDP.
+        udp: Box<ConnectError>,
+        /// The error of the tunnel, or of the connection in it.
+        tunnel: Box<ConnectError>,
+    },
+    /// `CMTP_TRANSPORT` has this unknown value.
+    #[error("CMTP_TRANSPORT is {0:?}; set it to udp or tcp, or unset it to try both")]
+    Transport(String),
     /// The peer's control stream failed or violated the protocol.
     #[error(transparent)]
     Control(#[from] ControlError),
@@ -105,6 +125,36 @@ pub enum ConnectError {
     /// TLS provided no exporter value.
     #[error("the connection has no TLS exporter value")]
     NoExporter,
+}
+
+/// The reason that a tunnel did not open.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TunnelFault {
+    /// The connection to the listener or to the proxy failed.
+    #[error("{0}; {CHECK_LISTENER}")]
+    Io(#[from] io::Error),
+    /// The listener did not accept the upgrade, and sent this HTTP status.
+    #[error("HTTP status {status}; {hint}", status = .0, hint = status_hint(*.0))]
+    Status(u16),
+    /// The listener opened another kind of WebSocket.
+    #[error("the server there speaks another protocol; {CHECK_LISTENER}")]
+    OtherProtocol,
+    /// The node is not pinned, and its listener has no valid certificate.
+    #[error(
+        "TLS failed: {0}; a node without a valid certificate needs its DID in the URL, as in \
+         cmtp://DID@HOST"
+    )]
+    Certificate(rustls::Error),
+    /// The tunnel closed during the handshake.
+    #[error("it closed during the handshake")]
+    Closed,
+    /// The tunnel and its handshake took too long.
+    #[error("no response in {} seconds; {CHECK_LISTENER}", limits::TUNNEL_HANDSHAKE_TIMEOUT)]
+    TimedOut,
+    /// The client's settings allow no tunnel, so nothing was sent.
+    #[error(transparent)]
+    Unusable(Box<dyn Error + Send + Sync>),
 }
 
 impl ConnectError {
@@ -121,17 +171,34 @@ impl ConnectError {
             | Self::Stalled { .. }
             | Self::NoRoute { .. }
             | Self::NodeMissed { .. }
-            | Self::Unanswered { .. } => true,
+            | Self::Unanswered { .. }
+            | Self::Unreachable { .. } => true,
+            // A load balancer may send any status while the node restarts.
+            Self::Tunnel { cause, .. } => {
+                !matches!(cause, TunnelFault::Certificate(_) | TunnelFault::Unusable(_))
+            }
             Self::Control(error) => error.is_retryable(),
             Self::Tls(_)
             | Self::Address(_)
             | Self::Untrusted(_)
             | Self::Log(_)
+            | Self::Transport(_)
             | Self::NoExporter => false,
         }
     }
 }
 
+const fn status_hint(status: u16) -> &'static str {
+    match status {
+        404 => "the node needs `cmtpd serve --tunnel`, or `tunnel = true` under [https]",
+        429 => "this address has too many connections, or has sent many invalid tokens",
+        502..=504 => "the node is stopping, full or down, or is not its cluster's leader",
+        _ => "check that the node runs with --tunnel, and that each proxy passes WebSockets",
+    }
+}
+
+const CHECK_LISTENER: &str =
+    "check that the node runs with --tunnel, and has its HTTPS listener there";
 /// A member is silent for its first seconds without a leader, and only then rejects connections.
 const CHECK_NODE: &str = "check that the node is running, that firewalls allow UDP to that port, and that \
                           the network's MTU is at least 1280; a cluster also needs a leader, and so a \

@@ -28,6 +28,8 @@ pub(crate) struct Wire {
     pub(crate) quic: quinn::Connection,
     pub(crate) settings: Settings,
     pub(crate) trusted_by: TrustedBy,
+    /// Whether the connection is in a tunnel whose outer certificate is valid for the host.
+    pub(crate) has_certified_host: bool,
     /// The node's root key.
     pub(crate) node: PublicKey,
     /// The key of the fleet as whose node it is trusted.
@@ -81,6 +83,7 @@ impl Wire {
             quic,
             settings,
             trusted_by,
+            has_certified_host: false,
             node,
             fleet: None,
             limits,

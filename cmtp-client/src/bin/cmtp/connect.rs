@@ -96,10 +96,16 @@ pub(crate) async fn connect(
 
 /// Whether [`connect`] failed after the node's first reply, for lack of time.
 pub(crate) fn has_stalled(failure: &Failure) -> bool {
-    matches!(
-        failure.cause(),
-        Some(ChannelError::Connect { source: ConnectError::Stalled { .. }, .. })
-    )
+    let Some(ChannelError::Connect { source, .. }) = failure.cause() else { return false };
+    matches!(without_tunnel(source), ConnectError::Stalled { .. })
+}
+
+/// Returns the error of UDP if both transports failed.
+fn without_tunnel(error: &ConnectError) -> &ConnectError {
+    match error {
+        ConnectError::Unreachable { udp, .. } => udp,
+        error => error,
+    }
 }
 
 fn explain(
@@ -147,10 +153,12 @@ fn explain(
         } => {
             anyhow!("{error}; check the host in the URL")
         }
-        ChannelError::Connect {
-            source: ConnectError::TimedOut { .. } | ConnectError::Unanswered { .. },
-            ..
-        } => {
+        ChannelError::Connect { source, .. }
+            if matches!(
+                without_tunnel(source),
+                ConnectError::TimedOut { .. } | ConnectError::Unanswered { .. }
+            ) =>
+        {
             anyhow!(
                 "{address}: {error}. `cmtpd serve` starts a node and prints its address; a URL \
                  without a port means {}",

@@ -166,7 +166,9 @@ Environment:
   CMTP_BUS             NATS server for `cmtp services` and `cmtp jetstream`, like --bus
   CMTP_EVENT           Number of the current event; `cmtp sub --run` sets it for its command
   CMTPD_DATA           Data directory that `cmtp audit` reads if the command names none
-  HTTPS_PROXY          HTTP proxy for https:// URLs, except those of this machine
+  CMTP_TRANSPORT       udp, or tcp for a tunnel through the node's HTTPS listener [default: UDP, and
+                       a tunnel if that gets no reply]
+  HTTPS_PROXY          HTTP proxy for tunnels and https:// URLs, except those to this machine
   NO_PROXY             Domains, addresses and networks to reach without that proxy, separated by commas
   SSL_CERT_FILE        PEM file with the certificate authorities to trust, instead of the system's
   NO_COLOR             Disables colors if set and not empty; --color always overrides it

@@ -120,7 +120,7 @@ impl Bench {
         };
         let mut channels = Vec::new();
         for _ in 0..self.connections {
-            let client = Client::new(config.clone())?;
+            let client = Client::new(config.clone())?.without_tunnels();
             let (host, port) = (node.address.ip().to_string(), node.address.port());
             let channel = Channel::new(client, host, port, Trust::Pinned(node.did));
             channel.connect().await?;

@@ -120,8 +120,12 @@ async fn all_steps(nats: Option<BusUrl>) -> anyhow::Result<()> {
         let token = Some(token.clone());
         Client::new(ClientConfig { token, ..ClientConfig::new(Arc::clone(&identity)) })
     };
-    let channel =
-        Channel::new(new_client()?, address.ip().to_string(), address.port(), Trust::Pinned(did));
+    let channel = Channel::new(
+        new_client()?.without_tunnels(),
+        address.ip().to_string(),
+        address.port(),
+        Trust::Pinned(did),
+    );
     let call = api::call_through_door(channel, did).await?;
     print_api_call(http_api.address, address, &call)?;
     http_api.stop().await?;

@@ -117,7 +117,7 @@ pub(crate) fn channel(data: &Path, scope: &Scope) -> anyhow::Result<Channel> {
     let (address, keys) = (address_file::read(data)?, NodeKeys::load_or_create(data)?);
     let client = client(&keys, keys.identity()?, scope.clone(), LIFETIME_MAX)?;
     let trust = Trust::Pinned(keys.public());
-    Ok(Channel::new(client, address.ip().to_string(), address.port(), trust))
+    Ok(Channel::new(client.without_tunnels(), address.ip().to_string(), address.port(), trust))
 }
 
 /// Returns whether a node is running on `data`, and prints a note if not.

@@ -18,7 +18,8 @@ impl Caller {
     /// Opens a new channel to the node of `url`, and retries for `retry_for` if that is set.
     ///
     /// Trust comes from the first of: the DID in the URL, the known nodes, certificate authorities,
-    /// and first use. That needs a loopback address or the user's confirmation.
+    /// and first use. That needs a loopback address, a tunnel with a valid certificate, or the
+    /// user's confirmation.
     ///
     /// # Errors
     /// [`CallUrlError`] if the first connection fails.
@@ -38,7 +39,8 @@ impl Caller {
             None => channel.connect().await.map_err(ChannelError::from)?,
         };
         let is_loopback = connection.remote_address().ip().is_loopback();
-        if connection.trusted_by() == TrustedBy::FirstUse && !is_loopback {
+        let is_certified = connection.wire().has_certified_host;
+        if connection.trusted_by() == TrustedBy::FirstUse && !is_loopback && !is_certified {
             let (place, node) = (url.authority(), connection.node());
             if let Some(fleet) = connection.fleet().map(Pin::Fleet) {
                 return Err(CallUrlError::UnknownFleet { place, fleet });

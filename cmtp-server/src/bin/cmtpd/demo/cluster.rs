@@ -57,7 +57,7 @@ pub(super) async fn demo() -> anyhow::Result<()> {
     let (addresses, identity) = (addresses.join(","), Arc::new(Identity::ephemeral()?));
     let token = Some(grant(&data[0], identity.did())?);
     let client = Client::new(ClientConfig { token, ..ClientConfig::new(identity) })?;
-    let channel = Channel::new(client, &addresses, 0, Trust::Pinned(did));
+    let channel = Channel::new(client.without_tunnels(), &addresses, 0, Trust::Pinned(did));
     put(&channel, "blue").await?;
     print_line(format_args!("3  cmtp put cmtp://{addresses}/{KEY} blue"))?;
     print_line("   The response comes once a majority has the write on disk.\n")?;
