@@ -241,11 +241,22 @@ impl FakeNode {
 
     /// Accepts the next connection.
     pub(crate) async fn accept(&self) -> FakeConnection {
-        let quic = self.endpoint.accept().await.unwrap().await.unwrap();
-        let mut exporter = [0; 32];
-        let label = binding::EXPORTER_LABEL_AUTH.as_bytes();
-        quic.export_keying_material(&mut exporter, label, b"").unwrap();
-        FakeConnection { quic, exporter }
+        FakeConnection::new(self.endpoint.accept().await.unwrap().await.unwrap())
+    }
+
+    /// Runs `serve` for each connection whose handshake the client finishes.
+    pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
+        self,
+        serve: impl FnOnce(FakeConnection) -> F + Clone + Send + 'static,
+    ) {
+        while let Some(incoming) = self.endpoint.accept().await {
+            let serve = serve.clone();
+            tokio::spawn(async move {
+                if let Ok(quic) = incoming.await {
+                    serve(FakeConnection::new(quic)).await;
+                }
+            });
+        }
     }
 
     /// Expects the next handshake to fail.
@@ -302,6 +313,13 @@ pub(crate) async fn send(stream: &mut SendStream, frames: &[Frame]) {
 }
 
 impl FakeConnection {
+    fn new(quic: quinn::Connection) -> Self {
+        let mut exporter = [0; 32];
+        let label = binding::EXPORTER_LABEL_AUTH.as_bytes();
+        quic.export_keying_material(&mut exporter, label, b"").unwrap();
+        Self { quic, exporter }
+    }
+
     /// Opens a unidirectional stream of the control type with these frames.
     pub(crate) async fn control(&self, frames: &[Frame]) -> SendStream {
         let mut stream = self.quic.open_uni().await.unwrap();

@@ -19,6 +19,8 @@ def short_silence(test):
 
 
 class Fleet(Scene):
+    NODE = Node
+
     def setUp(self):
         super().setUp()
         self.key, self.config, self.http_port = self.folder / "fleet.key", self.folder / "fleet.toml", free_port()
@@ -35,7 +37,7 @@ class Fleet(Scene):
         number = len(self.nodes)
         name = f"api-{number}"
         fleet = f'fleet = {{ id = "{self.pin}", name = "{name}", api-keys = "{self.folder}/{name}.secret" }}'
-        self.nodes.append(Node(self, name, self.archive_table + fleet, f"127.0.1.1{number}", self.http_port))
+        self.nodes.append(self.NODE(self, name, self.archive_table + fleet, f"127.0.1.1{number}", self.http_port))
         self.distribute_keys(self.nodes[-1])
         return self.nodes[-1]
 

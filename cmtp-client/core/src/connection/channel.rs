@@ -2,6 +2,8 @@
 //! `cmtp-spec/spec/14-idempotency.md`.
 
 mod fleet;
+#[cfg(test)]
+mod fleet_tests;
 mod sending;
 
 use std::error::Error;
