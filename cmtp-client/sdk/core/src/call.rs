@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::runtime::timeout;
 use cmtp_client::{CallTarget, PeerRef};
 use cmtp_codec::http::is_secret;
 use cmtp_codec::{Field, Name};
 use cmtp_spec::limits;
 use cmtp_view::field_text;
-use tokio::time::timeout;
 
 use crate::error::{Error, ErrorKind};
 use crate::node::Node;

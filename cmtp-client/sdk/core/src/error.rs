@@ -1,12 +1,12 @@
 //! The one error type, from which each language makes its error classes.
 
 use cmtp_client::{
-    Answer, CallError, CallUrlError, ChannelError, ConnectError, Ending, EventsError,
-    PeerLookupError, StateError,
+    Answer, CallError, ChannelError, ConnectError, Ending, EventsError, PeerLookupError, StateError,
 };
 use cmtp_spec::{Status, Step, remedies};
 use cmtp_view::{StatusText, printable};
 
+use crate::platform::LOGIN_ADVICE;
 use crate::response::Response;
 
 /// The failure of any operation.
@@ -172,18 +172,6 @@ impl From<PeerLookupError> for Error {
     }
 }
 
-impl From<CallUrlError> for Error {
-    fn from(error: CallUrlError) -> Self {
-        match error {
-            CallUrlError::Channel(error) => Self::of_channel(&error, false),
-            CallUrlError::Unknown { .. } | CallUrlError::UnknownFleet { .. } => {
-                Self::new(ErrorKind::Untrusted, error)
-            }
-            error => Self::usage(error),
-        }
-    }
-}
-
 impl ErrorKind {
     /// Returns the name by which a package selects the error's class.
     pub const fn as_str(self) -> &'static str {
@@ -210,6 +198,3 @@ fn cause(status: Status, step: Step, is_from_peer: bool, detail: Option<&str>) -
         _ => detail,
     }
 }
-
-const LOGIN_ADVICE: &str =
-    "to open a session, run `cmtp login URL` or connect with the option `login`";

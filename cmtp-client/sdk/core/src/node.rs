@@ -1,28 +1,21 @@
 //! The connection to a node.
 
-use std::collections::HashMap;
-use std::io::{self, Write};
-use std::mem;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::fmt::Display;
+use std::sync::Arc;
 
-use cmtp_client::https::{HttpsError, HttpsNode, HttpsOptions, HttpsUrl};
+use cmtp_base::runtime::spawn;
 use cmtp_client::{
-    Answer, Caller, CallerOptions, Channel, ChannelError, FromHomeError, Home, KnownPeers, NodeUrl,
-    PeerRef, Request, text,
+    Answer, Channel, ChannelError, KnownLogs, KnownPeers, NodeUrl, PeerRef, Request,
 };
 use cmtp_codec::Fqmn;
 use cmtp_codec::fleet::Pin;
 use cmtp_spec::Status;
 use cmtp_view::printable;
-use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Api, ApiOptions};
-use crate::connections::{Connections, drain};
 use crate::error::{Error, ErrorKind};
 use crate::log::LogGuard;
+use crate::platform::{Local, Transport};
 use crate::response::Response;
 
 /// A connection to a node or a cluster, which reconnects by itself. Clones share it.
@@ -32,110 +25,28 @@ pub struct Node {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// The way to the node.
-#[derive(Clone, Debug)]
-pub(crate) enum Transport {
-    Quic(Channel),
-    /// It reaches only one API.
-    Https(HttpsNode),
-}
-
-/// The settings of [`Node::connect`].
-#[derive(Default)]
-pub struct ConnectOptions {
-    /// The node, as `cmtp://[DID@]HOST[:PORT]` or `https://[DID@]HOST[:PORT]`. Default: `CMTP_URL`, which takes only the first.
-    pub url: Option<String>,
-    /// The directory with the identity, sessions and known nodes. Default: `CMTP_HOME`.
-    pub home: Option<PathBuf>,
-    /// The persona to act as. Default: `CMTP_PERSONA`, or else the default persona.
-    pub persona: Option<String>,
-    /// A token to send instead of the session's, or `@FILE`. Default: `CMTP_TOKEN`. Over HTTPS, it is an
-    /// API key or a JWT, and has no default.
-    pub token: Option<String>,
-    /// Whether to open a session if the node requires one. `CMTP_IDENTITY` implies it.
-    pub login: bool,
-    /// The set that the connection joins.
-    pub connections: Connections,
-}
-
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// `None` over HTTPS.
-    pub(crate) caller: Option<Caller>,
-    pub(crate) home: Home,
     pin: Pin,
     peers: KnownPeers,
-    /// By name and directory of proofs.
-    apis: Mutex<HashMap<(String, ApiOptions), Api>>,
     pub(crate) closed: CancellationToken,
     pub(crate) log: LogGuard,
-    pub(crate) connections: Connections,
+    pub(crate) local: Local,
 }
 
 impl Node {
-    /// Loads the identity, and connects. The node is trusted as in [`Caller::call`].
-    ///
-    /// # Errors
-    /// [`ErrorKind::Usage`] without an identity, [`ErrorKind::Unreachable`] or
-    /// [`ErrorKind::Untrusted`].
-    pub async fn connect(options: ConnectOptions) -> Result<Self, Error> {
-        if options.url.as_deref().is_some_and(HttpsUrl::has_scheme) {
-            return Self::connect_https(options).await;
-        }
-        let url = node_url(options.url)?;
-        let mut settings = CallerOptions::default();
-        settings.home = options.home.map(Home::new);
-        settings.persona = or_variable(options.persona, "CMTP_PERSONA")?;
-        let has_token = options.token.is_some();
-        settings.token = options.token;
-        settings.login = options.login;
-        // A package has no `tracing` subscriber, and this is where both languages print warnings.
-        settings.notify = Some(|notice| drop(writeln!(io::stderr(), "cmtp: {notice}")));
-        settings.idle_timeout = Some(IDLE_TIMEOUT);
-        // A passphrase takes about a second.
-        let caller = spawn_blocking(move || {
-            Caller::new(settings).map_err(|error| match error {
-                // Their own messages name `CMTP_TOKEN`.
-                FromHomeError::TokenFile(it) if has_token => Error::usage(format!("token: {it}")),
-                FromHomeError::Token(it) if has_token => Error::usage(format!("token: {it}")),
-                error => Error::usage(error),
-            })
-        });
-        let caller = caller.await.map_err(Error::usage)??;
-        let channel = caller.channel(&url).await?;
+    /// Checks the log of the node that `channel` has reached, and follows it from then on.
+    pub(crate) async fn over(
+        channel: Channel,
+        logs: &KnownLogs,
+        local: Local,
+    ) -> Result<Self, Error> {
         let pin = channel.pin().ok_or_else(Error::closed)?;
-        let log = LogGuard::new(caller.logs());
+        let log = LogGuard::new(logs);
         channel.check_log().await.map_err(|error| Error::of_channel(&error, false))?;
-        let shared =
-            Shared::new(caller.home().clone(), Some(caller), pin, log, options.connections);
+        let shared = Shared::new(pin, log, local);
         shared.close_if_log_breaks();
-        Ok(Self { transport: Transport::Quic(channel), shared })
-    }
-
-    async fn connect_https(options: ConnectOptions) -> Result<Self, Error> {
-        if options.persona.is_some() {
-            return Err(Error::usage(
-                "a persona needs a cmtp:// URL; over HTTPS, pass an API key as the token",
-            ));
-        }
-        let text = options.url.unwrap_or_default();
-        let (url, pin) = split_pin(&text)?;
-        let home = options
-            .home
-            .map_or_else(Home::from_env, |it| Ok(Home::new(it)))
-            .map_err(Error::usage)?;
-        let mut settings = HttpsOptions::default();
-        settings.token = options.token;
-        settings.pin = pin;
-        settings.home = Some(home.clone());
-        settings.notify = Some(|notice| drop(writeln!(io::stderr(), "cmtp: {notice}")));
-        let node = HttpsNode::open(&url, settings).await.map_err(|error| match error {
-            HttpsError::Usage(_) => Error::usage(error),
-            HttpsError::Unreachable(_) => Error::new(ErrorKind::Unreachable, error),
-            _ => Error::new(ErrorKind::Untrusted, error),
-        })?;
-        let shared = Shared::new(home, None, node.pin(), LogGuard::default(), options.connections);
-        Ok(Self { transport: Transport::Https(node), shared })
+        Ok(Self { transport: channel.into(), shared })
     }
 
     /// Returns the DID of the node that is connected, or the ID of its fleet. It signs the proofs, also those of a peer.
@@ -145,17 +56,12 @@ impl Node {
 
     /// Returns the caller's DID. It is empty over HTTPS, where the caller has no identity.
     pub fn caller(&self) -> String {
-        self.shared.caller.as_ref().map(|it| it.identity().did().to_string()).unwrap_or_default()
+        self.shared.local.did().map(|did| did.to_string()).unwrap_or_default()
     }
 
     /// Returns the channel, which everything but an API needs.
     pub(crate) fn channel(&self) -> Result<&Channel, Error> {
-        match &self.transport {
-            Transport::Quic(channel) => Ok(channel),
-            Transport::Https(_) => Err(Error::usage(
-                "an https:// URL reaches only its API; for anything else, connect to a cmtp:// URL",
-            )),
-        }
+        self.transport.channel()
     }
 
     /// Returns a handle whose requests the node forwards to `peer`, a name or a DID.
@@ -169,11 +75,7 @@ impl Node {
     /// Ends subscriptions, stores the proofs of responses in flight, and disconnects.
     pub async fn close(&self) {
         self.shared.closed.cancel();
-        // They stay listed meanwhile, so that a second `close` waits too.
-        let gateways = self.shared.apis().values().filter_map(Api::gateway).collect();
-        drain(gateways).await;
-        let apis = mem::take(&mut *self.shared.apis());
-        drop(apis);
+        self.shared.local.store_proofs().await;
         if let Ok(channel) = self.channel() {
             channel.close().await;
         }
@@ -188,7 +90,7 @@ impl Node {
         let notify = |message: &str| tracing::info!("{message}");
         let key = self.shared.peers.resolve(self.channel()?, peer, notify).await?;
         Ok(Self {
-            transport: Transport::Quic(self.channel()?.forwarding_to(key)),
+            transport: self.channel()?.forwarding_to(key).into(),
             shared: Arc::clone(&self.shared),
         })
     }
@@ -228,8 +130,7 @@ impl Node {
         }
         let needs_session = [Status::IDENTITY_REQUIRED, Status::TOKEN_INVALID].map(|it| Some(it.0));
         if needs_session.contains(&error.status)
-            && let Some((status, detail)) =
-                self.shared.caller.as_ref().and_then(Caller::login_rejection)
+            && let Some((status, detail)) = self.shared.local.login_rejection()
         {
             error.message +=
                 &format!("; the login failed with {}: {}", status.0, printable(&detail));
@@ -252,48 +153,22 @@ impl Node {
 }
 
 impl Shared {
-    fn new(
-        home: Home,
-        caller: Option<Caller>,
-        pin: Pin,
-        log: LogGuard,
-        connections: Connections,
-    ) -> Arc<Self> {
-        let shared = Arc::new(Self {
-            peers: KnownPeers::in_home(&home),
-            apis: Mutex::default(),
-            closed: CancellationToken::new(),
-            caller,
-            home,
-            pin,
-            log,
-            connections,
-        });
-        shared.connections.nodes.add(&shared);
-        shared
-    }
-
-    pub(crate) async fn disconnect(&self) {
-        if let Some(caller) = &self.caller {
-            caller.close().await;
-        }
+    pub(crate) fn new(pin: Pin, log: LogGuard, local: Local) -> Arc<Self> {
+        let peers = KnownPeers::in_home(&local.home);
+        Arc::new(Self { pin, peers, closed: CancellationToken::new(), log, local })
     }
 
     /// [QUI-28] Otherwise calls and subscriptions would continue on a new connection.
     fn close_if_log_breaks(self: &Arc<Self>) {
         let (log, shared) = (self.log.clone(), Arc::downgrade(self));
-        tokio::spawn(async move {
+        spawn(async move {
             if log.wait_until_broken().await
                 && let Some(shared) = shared.upgrade()
             {
                 shared.closed.cancel();
-                shared.disconnect().await;
+                shared.local.disconnect().await;
             }
         });
-    }
-
-    pub(crate) fn apis(&self) -> MutexGuard<'_, HashMap<(String, ApiOptions), Api>> {
-        self.apis.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -303,35 +178,11 @@ pub(crate) fn target(opcode: &str, name: &str) -> Result<Fqmn, Error> {
     target.map_err(|error| Error::usage(format!("invalid name {name:?}: {error}")))
 }
 
-fn node_url(url: Option<String>) -> Result<NodeUrl, Error> {
-    let missing = "no node given; pass its URL, such as cmtp://127.0.0.1:4433, or set CMTP_URL";
-    let text = or_variable(url, "CMTP_URL")?.ok_or_else(|| Error::usage(missing))?;
-    let invalid = |cause: &dyn std::fmt::Display| {
+/// Parses the URL of a node, without a target.
+pub(crate) fn node_url(text: &str) -> Result<NodeUrl, Error> {
+    let invalid = |cause: &dyn Display| {
         Error::usage(format!("invalid URL {text:?}: {cause}; expected cmtp://[DID@]HOST[:PORT]"))
     };
-    let url = NodeUrl::of_node(&text).map_err(|error| invalid(&error))?;
+    let url = NodeUrl::of_node(text).map_err(|error| invalid(&error))?;
     if url.path.is_empty() { Ok(url) } else { Err(invalid(&"it must not have a target")) }
 }
-
-/// Splits `https://[DID@]HOST`.
-fn split_pin(text: &str) -> Result<(HttpsUrl, Option<Pin>), Error> {
-    let invalid = |cause: &dyn std::fmt::Display| Error::usage(format!("invalid URL: {cause}"));
-    let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
-    let (pin, host) = rest.split_once('@').map_or((None, rest), |(pin, host)| (Some(pin), host));
-    let url: HttpsUrl = format!("{scheme}://{host}").parse().map_err(|it| invalid(&it))?;
-    if url.path() != "/" || url.query().is_some() {
-        return Err(invalid(&"it must not have a path"));
-    }
-    Ok((url, pin.map(str::parse).transpose().map_err(|it| invalid(&it))?))
-}
-
-fn or_variable(value: Option<String>, name: &'static str) -> Result<Option<String>, Error> {
-    match value {
-        Some(value) => Ok(Some(value)),
-        None => text::variable(name).map_err(Error::usage),
-    }
-}
-
-/// A killed node sends nothing. After this silence, two thirds of a request's 30 seconds are left
-/// to reach another member.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

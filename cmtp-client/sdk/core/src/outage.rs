@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cmtp_base::runtime::sleep;
 use cmtp_client::EventsError;
 
 /// Returns whether to read again after `error`, and pauses first if so.
@@ -10,7 +11,7 @@ use cmtp_client::EventsError;
 pub(crate) async fn should_retry(error: &EventsError) -> bool {
     let is_outage = error.is_outage();
     if is_outage {
-        tokio::time::sleep(RETRY_DELAY).await;
+        sleep(RETRY_DELAY).await;
     }
     is_outage
 }

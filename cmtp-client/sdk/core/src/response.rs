@@ -1,10 +1,7 @@
 //! Verified responses and their proofs.
 
-use std::io;
-use std::path::Path;
-
 use bytes::Bytes;
-use cmtp_client::{Answer, Existing, write_whole};
+use cmtp_client::Answer;
 use cmtp_spec::FieldIndex;
 use cmtp_view::value;
 use serde::de::DeserializeOwned;
@@ -52,12 +49,4 @@ impl Response {
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body()).map_err(Error::malformed)
     }
-}
-
-/// Writes a proof to `path` atomically, and replaces any existing file.
-///
-/// # Errors
-/// Those of the file system.
-pub fn save(path: &Path, proof: &[u8]) -> io::Result<()> {
-    write_whole(path, proof, Existing::Replace)
 }

@@ -15,6 +15,21 @@ export function onAbort(signal, listener) {
   };
 }
 
+/**
+ * Waits for a promise, or throws the signal's reason.
+ * @template T
+ * @param {Promise<T>} promise
+ * @param {AbortSignal | undefined} signal
+ * @returns {Promise<T>}
+ */
+export function untilAborted(promise, signal) {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    const forget = onAbort(signal, () => reject(signal.reason));
+    promise.finally(forget).then(resolve, reject);
+  });
+}
+
 /** @this {AbortSignal} */
 function dispatch() {
   listenersOf.get(this)?.forEach((listener) => listener());

@@ -1,5 +1,3 @@
-import { saveProof } from "./save.js";
-
 /** @typedef {import("./index.js").Answer} Declared */
 
 /**
@@ -7,40 +5,40 @@ import { saveProof } from "./save.js";
  * @implements {Declared}
  */
 export class Answer {
-  #native;
+  #library;
   #handle;
-  /** @type {Buffer | undefined} */
+  /** @type {import("./bytes.js").Bytes | undefined} */
   #proof;
   /** @type {Record<string, string> | undefined} */
   #fields;
 
   /**
-   * @param {typeof import("./native.js")} native
+   * @param {import("./native.js").Library} library
    * @param {import("./native.js").Response} response
    */
-  constructor(native, [status, body, handle]) {
-    this.#native = native;
+  constructor(library, [status, body, handle]) {
+    this.#library = library;
     this.#handle = handle;
     this.status = status;
     this.body = body;
   }
 
   get id() {
-    return this.#native.responseId(this.#handle);
+    return this.#library.responseId(this.#handle);
   }
 
   get fields() {
     if (this.#fields) return this.#fields;
     /** @type {Record<string, string>} */
     const fields = Object.create(null);
-    for (const [name, value] of this.#native.responseFields(this.#handle)) {
+    for (const [name, value] of this.#library.responseFields(this.#handle)) {
       fields[name] = name in fields ? `${fields[name]}, ${value}` : value;
     }
     return (this.#fields = fields);
   }
 
   get proof() {
-    return (this.#proof ??= this.#native.responseProof(this.#handle));
+    return (this.#proof ??= this.#library.responseProof(this.#handle));
   }
 
   text() {
@@ -53,6 +51,6 @@ export class Answer {
 
   /** @type {Declared["save"]} */
   save(file) {
-    return saveProof(file, this.proof);
+    return this.#library.saveProof(file, this.proof);
   }
 }

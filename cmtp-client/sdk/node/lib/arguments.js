@@ -1,8 +1,5 @@
 // Checks and conversions of the arguments that users pass.
 
-import { inspect } from "node:util";
-import { isAnyArrayBuffer } from "node:util/types";
-
 import { UsageError } from "./errors.js";
 
 /**
@@ -37,16 +34,17 @@ export function text(name, value) {
 }
 
 /**
+ * A string stays a string, which the library encodes as UTF-8.
  * @param {string} name
  * @param {unknown} value
  * @param {string} expected
- * @returns {Buffer}
+ * @returns {string | Uint8Array}
  */
 export function bytes(name, value, expected = "a string or a Uint8Array, such as JSON.stringify(value)") {
-  if (Buffer.isBuffer(value)) return value;
-  if (typeof value === "string") return Buffer.from(value);
-  if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
-  if (isAnyArrayBuffer(value)) return Buffer.from(value);
+  if (typeof value === "string" || value instanceof Uint8Array) return value;
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  // Unlike `instanceof`, this recognizes a buffer from another realm, such as a frame.
+  if (/^(Shared)?ArrayBuffer$/.test(kindOf(value))) return new Uint8Array(/** @type {ArrayBuffer} */ (value));
   // The value is not shown, because it is often confidential.
   throw new UsageError(`invalid ${name} of type ${typeof value}; expected ${expected}`);
 }
@@ -110,6 +108,18 @@ export function optional(convert, name, value) {
  * @param {string} expected
  */
 export function invalid(name, value, expected) {
-  const shown = inspect(value, { depth: 0, maxStringLength: 80, maxArrayLength: 4, breakLength: Infinity });
-  return new UsageError(`invalid ${name} ${shown}; expected ${expected}`);
+  return new UsageError(`invalid ${name} ${shown(value)}; expected ${expected}`);
+}
+
+/** @param {unknown} value */
+function shown(value) {
+  if (typeof value === "string") return JSON.stringify(value.length > 80 ? `${value.slice(0, 80)}…` : value);
+  if (typeof value === "bigint") return `${value}n`;
+  if (value instanceof Date) return value.toJSON() ?? "Invalid Date";
+  return Object(value) === value ? `of type ${kindOf(value)}` : String(value);
+}
+
+/** @param {unknown} value */
+function kindOf(value) {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }

@@ -1,38 +1,38 @@
-// Loads the native library, and turns its operations into promises.
-
-import { createRequire } from "node:module";
+// Turns the operations of the Rust library into promises.
 
 import { onAbort } from "./abort.js";
 import { Answer } from "./answer.js";
 import { invalid, signalOf } from "./arguments.js";
 import { Closed, CmtpError, OutcomeUnknown, Rejected, Timeout, Unreachable, Untrusted, UsageError, VerificationError } from "./errors.js";
 
-/** @type {{ native: typeof import("./native.js"), bridge: import("./native.js").Bridge } | undefined} */
-let loaded;
+/** @type {import("./native.js").Library} */
+let library;
 /** @type {Map<number, (result: { isOk: boolean, value: unknown }) => void>} */
 const pending = new Map();
-/**
- * Keeps the process alive while an operation is pending, and only then.
- * @type {NodeJS.Timeout | undefined}
- */
-let keepAlive;
 
-/** Loads the library at the first use, so that `verify` and the middleware work without it. */
-export function library() {
-  if (loaded) return loaded;
-  /** @type {typeof import("./native.js")} */
-  let native;
-  try {
-    native = createRequire(import.meta.url)("./cmtp.node");
-  } catch (error) {
-    const message = `can't load cmtp's native library on ${process.platform} ${process.arch}; install a package that was built for this system`;
-    throw Object.assign(new CmtpError(message), { cause: error });
+/**
+ * Starts to use a library that has been loaded, and gives its handles their methods.
+ * @param {import("./native.js").Library} loaded
+ */
+export function attach(loaded) {
+  library = loaded;
+  for (const method of METHODS) {
+    /**
+     * @this {object}
+     * @param {unknown[]} values
+     */
+    library.Handle.prototype[method] = function (...values) {
+      const result = library.invoke(this, method, values);
+      if (typeof result === "number") return result;
+      if ("error" in result) throw errorOf(result.error);
+      return result.value;
+    };
   }
-  keepAlive = setInterval(() => {}, 2 ** 31 - 1).unref();
-  const bridge = new native.Bridge(deliver);
-  // Completes the proofs of streams, and frees the events that group members hold.
-  process.once("exit", () => bridge.close());
-  return (loaded = { native, bridge });
+}
+
+/** Returns the library. Only the owner of a handle may call this. */
+export function attached() {
+  return library;
 }
 
 /**
@@ -45,7 +45,7 @@ export function library() {
 export async function run(start, signal) {
   checkSignal(signal);
   const operation = start();
-  if (pending.size === 0) keepAlive?.ref();
+  if (pending.size === 0) library.setBusy(true);
   /** @type {Promise<{ isOk: boolean, value: unknown }>} */
   const result = new Promise((resolve) => pending.set(operation, resolve));
   const forget = signal && onAbort(signal, () => cancel(operation));
@@ -75,43 +75,35 @@ export function checkSignal(signal) {
   signal.throwIfAborted();
 }
 
-/**
- * Returns the value of a native method that does not wait.
- * @template T
- * @param {import("./native.js").Immediate<T>} result
- */
-export function unwrap(result) {
-  if ("error" in result) throw errorOf(result.error);
-  return result.value;
-}
-
 /** @param {import("./native.js").Response} response */
 export function answerOf(response) {
-  return new Answer(library().native, response);
-}
-
-function deliver() {
-  const results = library().bridge.drain();
-  for (let index = 0; index < results.length; index += 3) {
-    settle(Number(results[index]), Boolean(results[index + 1]), results[index + 2]);
-  }
+  return new Answer(library, response);
 }
 
 /** @param {number} operation */
 function cancel(operation) {
-  library().bridge.cancel(operation);
+  library.cancel(operation);
   settle(operation, false, undefined);
 }
 
 /**
+ * Reports the result of an operation.
  * @param {number} operation
  * @param {boolean} isOk
  * @param {unknown} value
  */
-function settle(operation, isOk, value) {
+export function settle(operation, isOk, value) {
   pending.get(operation)?.({ isOk, value });
   pending.delete(operation);
-  if (pending.size === 0) keepAlive?.unref();
+  if (pending.size === 0) library.setBusy(false);
+}
+
+/**
+ * Fails all operations.
+ * @param {import("./native.js").Failure} failure
+ */
+export function failAll(failure) {
+  for (const operation of pending.keys()) settle(operation, false, failure);
 }
 
 /** @param {import("./native.js").Failure} failure */
@@ -131,3 +123,12 @@ const CLASSES = {
   invalid: VerificationError,
   closed: Closed,
 };
+
+/** The methods of all handles in `native.d.ts`. */
+const METHODS = [
+  ...["did", "caller", "state", "names", "contracts", "call", "publish", "subscribe", "resume", "group", "api", "atPeer", "close"],
+  ...["ready", "next", "deadLetters", "ack", "nack", "bury", "seek", "remove"],
+  ...["get", "write", "writeAll", "list", "history", "watch"],
+  ...["register", "whois", "renew", "transfer", "release"],
+  ...["query", "deploy", "upgrade", "info", "pause", "send", "id", "read"],
+];

@@ -1,7 +1,7 @@
 // Calls and deployment of contracts.
 
 import { bytes, json, only, signalOf, text } from "./arguments.js";
-import { answerOf, library, run, runForJson } from "./bridge.js";
+import { answerOf, run, runForJson } from "./bridge.js";
 
 /** @typedef {import("./index.js").Contracts} Declared */
 
@@ -11,7 +11,7 @@ export class Contracts {
 
   /** @param {import("./native.js").Node} node */
   constructor(node) {
-    this.#contracts = new (library().native.Contracts)(node);
+    this.#contracts = node.contracts();
   }
 
   /** @type {Declared["call"]} */

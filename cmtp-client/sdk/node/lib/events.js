@@ -1,7 +1,7 @@
 // Subscriptions and consumer groups.
 
 import { invalid, milliseconds, only, signalOf, text, unsigned } from "./arguments.js";
-import { run, unwrap } from "./bridge.js";
+import { run } from "./bridge.js";
 import { UsageError } from "./errors.js";
 import { Feed } from "./feed.js";
 
@@ -14,11 +14,11 @@ import { Feed } from "./feed.js";
  */
 export function subscribe(node, channel, options) {
   const { start, after, signal } = only(options, ["start", "after", "signal"]);
-  if (after === undefined) return new Feed(unwrap(node.subscribe(channel, startOf("start", start ?? "now"))), eventOf, signal);
+  if (after === undefined) return new Feed(node.subscribe(channel, startOf("start", start ?? "now")), eventOf, signal);
   if (start !== undefined) throw new UsageError("the options start and after exclude each other; pass only one");
   const [, sequence, time] = /^(\d{1,19})(?:@(\d{1,18}))?$/.exec(text("after", after)) ?? [];
   if (!sequence) throw invalid("after", after, "the position of an event");
-  return new Feed(unwrap(node.resume(channel, BigInt(sequence), time ? BigInt(time) : undefined)), eventOf, signal);
+  return new Feed(node.resume(channel, BigInt(sequence), time ? BigInt(time) : undefined), eventOf, signal);
 }
 
 /** @implements {Declared} */
@@ -34,7 +34,7 @@ export class Group {
   subscribe(options = {}) {
     const { concurrency = 1, signal } = only(options, ["concurrency", "signal"]);
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > 1000) throw invalid("concurrency", concurrency, "1 to 1000");
-    return new Feed(this.#group.subscribe(concurrency), eventOf, signal);
+    return new Feed(this.#group.subscribe(BigInt(concurrency)), eventOf, signal);
   }
 
   /** @type {Declared["deadLetters"]} */
@@ -98,10 +98,10 @@ function eventOf({ sequence, time, data, json, missed, tries, isErased }) {
  * @returns {import("./native.js").Start}
  */
 function startOf(name, start) {
-  if (start === "now") return {};
-  if (start === "first") return { sequence: 1n };
-  if (start instanceof Date && start.getTime() >= 0) return { time: BigInt(start.getTime()) * 1000n };
-  if (typeof start === "bigint" || typeof start === "number") return { sequence: unsigned(name, start) };
+  if (start === "now") return [];
+  if (start === "first") return [1n];
+  if (start instanceof Date && start.getTime() >= 0) return [undefined, BigInt(start.getTime()) * 1000n];
+  if (typeof start === "bigint" || typeof start === "number") return [unsigned(name, start)];
   throw invalid(name, start, '"now", "first", a sequence number or a Date');
 }
 

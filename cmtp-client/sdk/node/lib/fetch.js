@@ -2,6 +2,7 @@
 
 import { STATUS_CODES } from "node:http";
 
+import { only, optional, text } from "./arguments.js";
 import { run } from "./bridge.js";
 import { UsageError } from "./errors.js";
 import { readBody, streamOf } from "./fetch/bodies.js";
@@ -19,11 +20,10 @@ export function proofOf(response) {
   throw new UsageError(`this response (status ${response?.status}) has no proof; it is not from fetchFor, or the node did not sign it`);
 }
 
-/**
- * @param {import("./native.js").Api} api
- * @returns {typeof fetch}
- */
-export function fetchFrom(api) {
+/** @type {import("./native.js").Library["fetchFor"]} */
+export function fetchFor(node, name, options) {
+  const { proofs, tsa, witnesses } = only(options, ["proofs", "tsa", "witnesses"]);
+  const api = node.api(text("api", name), optional(text, "proofs", proofs), optional(text, "tsa", tsa), optional(text, "witnesses", witnesses));
   return async (input, init) => {
     // The signal of a new Request stops following its source once that Request is collected.
     const signal = (init?.signal === undefined && input instanceof Request ? input.signal : init?.signal) ?? undefined;
@@ -55,7 +55,8 @@ export function fetchFrom(api) {
  */
 async function send(api, { method, url, headers: sent, body: data }, signal) {
   url.hash = "";
-  const pairs = [...sent].map(([name, value]) => ({ name, value: Buffer.from(value, "latin1") }));
+  /** @type {[string, Buffer][]} */
+  const pairs = [...sent].map(([name, value]) => [name, Buffer.from(value, "latin1")]);
   const { status, headers: received, body, proof } = await run(() => api.send(method, url.href, pairs, data), signal);
   const headers = new Headers();
   for (const [name, value] of received) headers.append(name, value.toString("latin1"));

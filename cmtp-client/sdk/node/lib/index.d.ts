@@ -1,4 +1,4 @@
-/// <reference types="node" />
+import type { Bytes } from "./bytes.js";
 
 /**
  * Connects to an API at `https://[DID@]HOST[:PORT]`, or to a node at `cmtp://[DID@]HOST[:PORT]`. The default is
@@ -107,13 +107,13 @@ export interface FetchOptions {
 /** A verified response. */
 export interface Answer {
   readonly status: number;
-  readonly body: Buffer;
+  readonly body: Bytes;
   /** The request's message id. */
   readonly id: string;
   /** The response's fields. The values of a repeated field are joined with commas. */
   readonly fields: Readonly<Record<string, string>>;
   /** The signed exchange, for {@link verify} or `cmtp verify`. */
-  readonly proof: Buffer;
+  readonly proof: Bytes;
   text(): string;
   json(): unknown;
   /** Writes the proof to a file that only you can read. */
@@ -124,7 +124,7 @@ export interface Answer {
 export interface StoredProof {
   /** The request's message id. */
   readonly id: string;
-  read(): Promise<Buffer>;
+  read(): Promise<Bytes>;
   /** Copies the proof to a file that only you can read. */
   save(file: string | URL): Promise<void>;
 }
@@ -178,9 +178,9 @@ export interface Verified {
   path?: string;
   query?: string;
   /** The request's body. For a streamed upload or a WebSocket, it is set only if the proof has all of it. */
-  request?: Buffer;
+  request?: Bytes;
   /** The response's body. */
-  body?: Buffer;
+  body?: Bytes;
 }
 
 /** A stream of items. Leaving a `for await` loop closes it. */
@@ -221,7 +221,7 @@ export interface PutOptions extends Condition {
 export type Change = PutOptions & { key: string } & ({ data: Data; delete?: false } | { delete: true; data?: undefined });
 
 export interface Value {
-  data: Buffer;
+  data: Bytes;
   version: bigint;
   contentType: string | undefined;
 }
@@ -237,7 +237,7 @@ export interface Row {
 
 /** `cause` is set if a value is gone without a deletion. */
 export type Update =
-  | { type: "put"; key: string; version: bigint; data: Buffer | undefined; cause: "erased" | "expired" | undefined }
+  | { type: "put"; key: string; version: bigint; data: Bytes | undefined; cause: "erased" | "expired" | undefined }
   | { type: "delete"; key: string; version: bigint; data: undefined; cause: "erased" | "expired" | undefined }
   | { type: "caught-up" };
 
@@ -261,7 +261,7 @@ export interface Event {
   /** A string to store for {@link SubscribeOptions.after}. */
   position: string;
   time: Date | undefined;
-  data: Buffer;
+  data: Bytes;
   /** The publisher's DID. */
   publisher: string | undefined;
   key: string | undefined;
@@ -376,7 +376,7 @@ export class CmtpError extends Error {
   readonly retryAfter: number | undefined;
   readonly answer: Answer | undefined;
   /** The proof of the rejection. */
-  readonly proof: Buffer | undefined;
+  readonly proof: Bytes | undefined;
 }
 
 /** An argument or the local setup is invalid. Nothing was sent. */

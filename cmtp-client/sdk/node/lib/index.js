@@ -1,4 +1,4 @@
+export { connect } from "./addon.js";
 export * from "./errors.js";
 export { proofOf } from "./fetch.js";
-export { connect } from "./node.js";
 export { verify } from "./verify.js";

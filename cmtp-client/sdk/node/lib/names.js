@@ -1,7 +1,7 @@
 // The Registrar, which maps names to targets.
 
 import { signalOf, text } from "./arguments.js";
-import { library, run, runForJson } from "./bridge.js";
+import { run, runForJson } from "./bridge.js";
 
 /** @typedef {import("./index.js").Names} Declared */
 
@@ -11,7 +11,7 @@ export class Names {
 
   /** @param {import("./native.js").Node} node */
   constructor(node) {
-    this.#names = new (library().native.Names)(node);
+    this.#names = node.names();
   }
 
   /** @type {Declared["register"]} */

@@ -1,11 +1,13 @@
-// The exports of cmtp.node, which is built from ../src. Times are microseconds since 1970, and durations milliseconds.
+// The interface of the Rust library, which sdk/core/src/js.rs implements. Times are microseconds since 1970, and
+// durations milliseconds.
 
-import type { Update, Value } from "./index.js";
+import type { Bytes } from "./bytes.js";
+import type { FetchOptions, Update, Value } from "./index.js";
 
-/** The number under which `Bridge.drain` returns the result. */
+/** The number under which the library reports the result. */
 export type Operation<T> = number & { readonly result?: T };
-export type Immediate<T> = { value: T } | { error: Failure };
-export type Response = [status: number, body: Buffer, handle: object];
+export type Data = string | Uint8Array;
+export type Response = [status: number, body: Bytes, handle: object];
 
 export interface Failure {
   kind?: string;
@@ -17,37 +19,58 @@ export interface Failure {
   response?: Response;
 }
 
-export class Bridge {
-  constructor(wake: () => void);
-  drain(): unknown[];
+/** The parts that differ between Node.js and a browser. */
+export interface Library {
+  /** The class of a node, and of the other objects below. */
+  Handle: { prototype: Record<string, unknown> };
+  invoke(handle: object, method: string, values: unknown[]): number | { value: unknown } | { error: Failure };
   cancel(operation: number): void;
-  close(): void;
+  /** Tells whether an operation is pending. */
+  setBusy(isBusy: boolean): void;
+  responseId(handle: object): string;
+  responseFields(handle: object): [string, string][];
+  responseProof(handle: object): Bytes;
+  saveProof(file: string | URL, proof: Uint8Array): Promise<void>;
+  fetchFor(node: Node, api: string, options: FetchOptions): typeof fetch;
 }
 
-export function connect(bridge: Bridge, options: { url?: string; home?: string; persona?: string; token?: string; login: boolean }): Operation<Node>;
-export function responseId(handle: object): string;
-export function responseFields(handle: object): [string, string][];
-export function responseProof(handle: object): Buffer;
+/** Loads and attaches the library. Returns a function that starts to connect. */
+export type Prepare = (settings: Settings) => Promise<() => Operation<Node>>;
+
+export interface Settings {
+  url?: string;
+  home?: string;
+  persona?: string;
+  token?: string;
+  login: boolean;
+}
+
+/** The exports of cmtp.node, which is built from ../src. */
+export interface Addon extends Pick<Library, "Handle" | "responseId" | "responseFields" | "responseProof"> {
+  Bridge: new (wake: () => void) => Pick<Library, "invoke" | "cancel"> & {
+    connect(settings: Settings): Operation<Node>;
+    drain(): unknown[];
+    close(): void;
+  };
+}
 
 export interface Node {
   did(): string;
   caller(): string;
-  call(target: string, data?: Buffer, options?: CallOptions): Operation<Response>;
-  publish(channel: string, data: Buffer, key?: string): Operation<bigint | undefined>;
-  subscribe(channel: string, start: Start): Immediate<Source<Event>>;
-  resume(channel: string, sequence: bigint, time?: bigint): Immediate<Source<Event>>;
-  group(channel: string, name: string): Immediate<Group>;
-  api(name: string, proofs?: string, tsa?: string, witnesses?: string): Immediate<Api>;
+  state(): State;
+  names(): Names;
+  contracts(): Contracts;
+  call(target: string, data: Data | undefined, ...options: CallOptions | []): Operation<Response>;
+  publish(channel: string, data: Data, key?: string): Operation<bigint | undefined>;
+  subscribe(channel: string, start: Start): Source<Event>;
+  resume(channel: string, sequence: bigint, time?: bigint): Source<Event>;
+  group(channel: string, name: string): Group;
+  api(name: string, proofs?: string, tsa?: string, witnesses?: string): Api;
   atPeer(peer: string): Operation<Node>;
   close(): Operation<void>;
 }
 
-export interface CallOptions {
-  args?: string;
-  method?: string;
-  fields?: { name: string; value: string }[];
-  timeout?: bigint;
-}
+export type CallOptions = [args?: string, method?: string, fields?: [string, string][], timeout?: bigint];
 
 export interface Source<T> {
   /** An HTTP body lacks this method. */
@@ -56,15 +79,12 @@ export interface Source<T> {
   close(): void;
 }
 
-export interface Start {
-  sequence?: bigint;
-  time?: bigint;
-}
+export type Start = [sequence?: bigint, time?: bigint];
 
 export interface Event {
   sequence: bigint;
   time?: bigint;
-  data: Buffer;
+  data: Bytes;
   missed: bigint;
   tries: bigint;
   isErased: boolean;
@@ -72,7 +92,7 @@ export interface Event {
 }
 
 export interface Group {
-  subscribe(concurrency: number): Source<Event>;
+  subscribe(concurrency: bigint): Source<Event>;
   deadLetters(): Source<Event>;
   ack(events: bigint[]): Operation<void>;
   nack(events: bigint[], delay: bigint): Operation<void>;
@@ -81,23 +101,16 @@ export interface Group {
   remove(): Operation<void>;
 }
 
-export class State {
-  constructor(node: Node);
+export interface State {
   get(key: string, version?: bigint): Operation<Value | undefined>;
-  write(change: Change): Operation<bigint>;
-  writeAll(prefix: string, changes: Change[]): Operation<bigint[]>;
+  write(key: string, change: Change): Operation<bigint>;
+  writeAll(prefix: string, changes: [string, Change][]): Operation<bigint[]>;
   list(prefix: string): Operation<Row[]>;
   history(key: string): Operation<Row[]>;
   watch(key: string): Source<Update>;
 }
 
-export interface Change {
-  key: string;
-  data?: Buffer;
-  ifVersion?: bigint;
-  contentType?: string;
-  ttl?: bigint;
-}
+export type Change = [data?: Data, ifVersion?: bigint, contentType?: string, ttl?: bigint];
 
 export interface Row {
   target: string;
@@ -108,8 +121,7 @@ export interface Row {
 }
 
 /** Records are JSON. */
-export class Names {
-  constructor(node: Node);
+export interface Names {
   register(name: string, target: string): Operation<string>;
   whois(name: string): Operation<string>;
   renew(name: string): Operation<string>;
@@ -119,12 +131,11 @@ export class Names {
 }
 
 /** Messages, settings and records are JSON. */
-export class Contracts {
-  constructor(node: Node);
+export interface Contracts {
   call(name: string, message: string): Operation<Response>;
   query(name: string, message: string): Operation<Response>;
-  deploy(name: string, module: Buffer, settings: string): Operation<string>;
-  upgrade(name: string, module: Buffer, settings: string): Operation<string>;
+  deploy(name: string, module: Data, settings: string): Operation<string>;
+  upgrade(name: string, module: Data, settings: string): Operation<string>;
   info(name: string): Operation<string>;
   pause(name: string): Operation<string>;
   resume(name: string): Operation<string>;
@@ -132,12 +143,12 @@ export class Contracts {
 }
 
 export interface Api {
-  send(method: string, url: string, headers: { name: string; value: Buffer }[], body: Buffer): Operation<HttpResponse>;
+  send(method: string, url: string, headers: [string, Data][], body: Data): Operation<HttpResponse>;
 }
 
 export interface HttpResponse {
   status: number;
-  headers: [string, Buffer][];
-  body: Source<Buffer>;
-  proof?: { id(): string; read(): Operation<Buffer> };
+  headers: [string, Bytes][];
+  body: Source<Bytes>;
+  proof?: { id(): string; read(): Operation<Bytes> };
 }

@@ -1,21 +1,22 @@
 // The connection to a node.
 
+import { untilAborted } from "./abort.js";
 import { bytes, invalid, json, milliseconds, only, optional, pairs, signalOf, text } from "./arguments.js";
-import { answerOf, library, run, unwrap } from "./bridge.js";
+import { answerOf, attached, checkSignal, run } from "./bridge.js";
 import { Contracts } from "./contracts.js";
 import { Group, subscribe } from "./events.js";
-import { fetchFrom } from "./fetch.js";
 import { Names } from "./names.js";
 import { State } from "./state.js";
 
 /** @typedef {import("./index.js").Node} Declared */
 
 /**
+ * @param {import("./native.js").Prepare} prepare
  * @param {string | import("./index.js").ConnectOptions} [first]
  * @param {import("./index.js").ConnectOptions} [second]
  * @returns {Promise<Declared>}
  */
-export async function connect(first, second) {
+export async function connectWith(prepare, first, second) {
   const isOptions = typeof first === "object" && !(first instanceof URL) && second === undefined;
   const [url, options = {}] = isOptions ? [undefined, first] : [first, second];
   const { home, persona, token, login = false, signal } = only(options, ["home", "persona", "token", "login", "signal"]);
@@ -27,8 +28,8 @@ export async function connect(first, second) {
     token: optional(text, "token", token),
     login,
   };
-  const { native, bridge } = library();
-  return new Node(await run(() => native.connect(bridge, settings), signal));
+  checkSignal(signal);
+  return new Node(await run(await untilAborted(prepare(settings), signal), signal));
 }
 
 /** @implements {Declared} */
@@ -48,8 +49,8 @@ class Node {
   /** @type {Declared["call"]} */
   async call(target, data, options) {
     const body = optional(bytes, "data", data);
-    const settings = options && callSettings(options);
-    return answerOf(await run(() => this.#node.call(text("target", target), body, settings), options?.signal));
+    const settings = options ? callSettings(options) : [];
+    return answerOf(await run(() => this.#node.call(text("target", target), body, ...settings), options?.signal));
   }
 
   /** @type {Declared["publish"]} */
@@ -65,15 +66,12 @@ class Node {
 
   /** @type {Declared["group"]} */
   group(channel, name) {
-    return new Group(unwrap(this.#node.group(text("channel", channel), text("name", name))));
+    return new Group(this.#node.group(text("channel", channel), text("name", name)));
   }
 
   /** @type {Declared["fetchFor"]} */
   fetchFor(api, options = {}) {
-    const { proofs, tsa, witnesses } = only(options, ["proofs", "tsa", "witnesses"]);
-    const native = this.#node.api(
-      text("api", api), optional(text, "proofs", proofs), optional(text, "tsa", tsa), optional(text, "witnesses", witnesses));
-    return fetchFrom(unwrap(native));
+    return attached().fetchFor(this.#node, api, options);
   }
 
   /** @type {Declared["atPeer"]} */
@@ -90,14 +88,17 @@ class Node {
   }
 }
 
-/** @param {import("./index.js").CallOptions} options */
+/**
+ * @param {import("./index.js").CallOptions} options
+ * @returns {import("./native.js").CallOptions}
+ */
 function callSettings(options) {
   const { args, method, fields, timeout } = only(options, ["args", "method", "fields", "timeout", "signal"]);
   if (args !== undefined && !Array.isArray(args)) throw invalid("args", args, "an array");
-  return {
-    args: optional(json, "args", args),
-    method: optional(text, "method", method),
-    fields: optional(pairs, "fields", fields),
-    timeout: optional(milliseconds, "timeout", timeout),
-  };
+  return [
+    optional(json, "args", args),
+    optional(text, "method", method),
+    optional(pairs, "fields", fields)?.map(({ name, value }) => [name, value]),
+    optional(milliseconds, "timeout", timeout),
+  ];
 }

@@ -1,7 +1,7 @@
 // The node's key-value store.
 
 import { bytes, invalid, milliseconds, only, optional, signalOf, text, unsigned } from "./arguments.js";
-import { library, run } from "./bridge.js";
+import { run } from "./bridge.js";
 import { UsageError } from "./errors.js";
 import { Feed } from "./feed.js";
 
@@ -13,7 +13,7 @@ export class State {
 
   /** @param {import("./native.js").Node} node */
   constructor(node) {
-    this.#state = new (library().native.State)(node);
+    this.#state = node.state();
   }
 
   /** @type {Declared["get"]} */
@@ -25,13 +25,13 @@ export class State {
   /** @type {Declared["put"]} */
   async put(key, data, options = {}) {
     const { signal, ...settings } = only(options, ["ifVersion", "contentType", "ttl", "signal"]);
-    return await run(() => this.#state.write(changeOf({ key, data, ...settings })), signal);
+    return await run(() => this.#state.write(...changeOf({ key, data, ...settings })), signal);
   }
 
   /** @type {Declared["delete"]} */
   async delete(key, options = {}) {
     const { ifVersion, signal } = only(options, ["ifVersion", "signal"]);
-    return await run(() => this.#state.write(changeOf({ key, ifVersion, delete: true })), signal);
+    return await run(() => this.#state.write(...changeOf({ key, ifVersion, delete: true })), signal);
   }
 
   /** @type {Declared["batch"]} */
@@ -58,19 +58,15 @@ export class State {
 
 /**
  * @param {import("./index.js").Change} change
- * @returns {import("./native.js").Change}
+ * @returns {[key: string, change: import("./native.js").Change]}
  */
 function changeOf(change) {
   const { key, data, ifVersion, contentType, ttl } = only(change, ["key", "data", "delete", "ifVersion", "contentType", "ttl"]);
   if (change.delete && data !== undefined) throw new UsageError(`the change of ${key} has both data and delete; pass only one`);
-  return {
-    key: text("key", key),
-    // Missing data is an error, so that an undefined variable does not delete the key.
-    data: change.delete ? undefined : bytes("data", data),
-    ifVersion: optional(unsigned, "ifVersion", ifVersion),
-    contentType: optional(text, "contentType", contentType),
-    ttl: optional(milliseconds, "ttl", ttl),
-  };
+  const name = text("key", key);
+  // Missing data is an error, so that an undefined variable does not delete the key.
+  const content = change.delete ? undefined : bytes("data", data);
+  return [name, [content, optional(unsigned, "ifVersion", ifVersion), optional(text, "contentType", contentType), optional(milliseconds, "ttl", ttl)]];
 }
 
 /**

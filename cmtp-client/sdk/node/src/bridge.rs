@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::{future, io, mem, thread};
 
-use cmtp_sdk::{Connections, Error};
+use cmtp_sdk::js::{Invoked, Js};
+use cmtp_sdk::{ConnectOptions, Connections, Error, Node};
 use napi::bindgen_prelude::Unknown;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi::{Env, Status};
@@ -12,13 +13,23 @@ use napi_derive::napi;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
 
-use crate::value::Js;
+use crate::value;
 
 /// The operations of one JavaScript thread.
 #[napi]
 pub struct Bridge {
-    pub(crate) operations: Operations,
-    pub(crate) connections: Connections,
+    operations: Operations,
+    connections: Connections,
+}
+
+/// The options of [`Bridge::connect`].
+#[napi(object, object_to_js = false)]
+pub struct Settings {
+    pub url: Option<String>,
+    pub home: Option<String>,
+    pub persona: Option<String>,
+    pub token: Option<String>,
+    pub login: bool,
 }
 
 #[napi]
@@ -36,12 +47,39 @@ impl Bridge {
         Ok(Self { operations: Operations(Arc::new(shared)), connections: Connections::default() })
     }
 
+    /// Connects to a node.
+    #[napi]
+    pub fn connect(&self, settings: Settings) -> u32 {
+        let Settings { url, home, persona, token, login } = settings;
+        let home = home.map(Into::into);
+        let connections = self.connections.clone();
+        let options = ConnectOptions { url, home, persona, token, login, connections };
+        self.operations.start(Node::connect(options))
+    }
+
+    /// Calls a method. Returns the number of its operation, or an object with `value` or `error`.
+    #[napi]
+    pub fn invoke<'env>(
+        &self,
+        env: &'env Env,
+        handle: &value::Handle,
+        method: String,
+        arguments: Vec<Unknown<'env>>,
+    ) -> napi::Result<Unknown<'env>> {
+        let result = match handle.inner.invoke(&method, value::arguments(arguments)?) {
+            Ok(Invoked::Operation(work)) => Js::Number(self.operations.start(work).into()),
+            Ok(Invoked::Value(value)) => Js::object([("value", value)]),
+            Err(error) => Js::object([("error", error.into())]),
+        };
+        value::result(result, env)
+    }
+
     /// Returns three elements for each finished operation: its number, whether it succeeded, and
     /// its value or error.
     #[napi]
     pub fn drain<'env>(&self, env: &'env Env) -> napi::Result<Unknown<'env>> {
         let finished = mem::take(&mut self.operations.queue().finished);
-        Js::List(finished).into_value(env)
+        value::result(Js::List(finished), env)
     }
 
     /// Stops an operation. Its result may still arrive.
@@ -72,7 +110,7 @@ pub type Wake = ThreadsafeFunction<(), Unknown<'static>, (), Status, false, true
 
 /// The side of a [`Bridge`] that starts operations.
 #[derive(Clone)]
-pub(crate) struct Operations(Arc<Shared>);
+struct Operations(Arc<Shared>);
 
 struct Shared {
     runtime: &'static Handle,
@@ -89,7 +127,7 @@ struct Queue {
 
 impl Operations {
     /// Starts an operation and returns its number.
-    pub(crate) fn start<T: Into<Js>>(
+    fn start<T: Into<Js>>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> u32 {
@@ -106,35 +144,8 @@ impl Operations {
         number
     }
 
-    pub(crate) fn bind<T>(&self, handle: T) -> Bound<T> {
-        Bound { operations: self.clone(), handle }
-    }
-
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A handle of `cmtp-sdk`, with the bridge that reports its operations.
-#[derive(Clone)]
-pub(crate) struct Bound<T> {
-    pub(crate) operations: Operations,
-    pub(crate) handle: T,
-}
-
-impl<T: Clone> Bound<T> {
-    /// Starts an operation on a clone of the handle.
-    pub(crate) fn start<F, R>(&self, work: impl FnOnce(T) -> F) -> u32
-    where
-        F: Future<Output = Result<R, Error>> + Send + 'static,
-        R: Into<Js>,
-    {
-        self.operations.start(work(self.handle.clone()))
-    }
-
-    /// Binds another handle to the same bridge.
-    pub(crate) fn with<U>(&self, handle: U) -> Bound<U> {
-        self.operations.bind(handle)
     }
 }
 

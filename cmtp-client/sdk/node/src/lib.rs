@@ -1,6 +1,6 @@
 //! The native library of the npm package `cmtp`.
 //!
-//! It only converts values between JavaScript and `cmtp-sdk`, and is not an interface for users.
+//! It only converts values between JavaScript and `cmtp_sdk::js`, and is not an interface for users.
 //! The files in `lib` check arguments and provide the public classes. `lib/native.d.ts` declares
 //! what this library exports.
 //!
@@ -8,10 +8,4 @@
 //! [`bridge::Bridge`].
 
 pub mod bridge;
-pub mod contracts;
-pub mod events;
-pub mod http;
-pub mod names;
-pub mod node;
-pub mod state;
-mod value;
+pub mod value;

@@ -18,12 +18,13 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::connections::Connections;
 use crate::error::{Error, ErrorKind};
 use crate::feed::Feed;
 use crate::log::LogGuard;
-use crate::node::{Node, Transport};
-use crate::stored_proof::{Progress, StoredProof};
+use crate::native::Transport;
+use crate::native::connections::Connections;
+use crate::native::stored_proof::{Progress, StoredProof};
+use crate::node::Node;
 
 /// An API of the node, as `cmtp door --for` offers it, with writes allowed.
 #[derive(Clone, Debug)]
@@ -121,18 +122,18 @@ impl Node {
                 node.api()
             )));
         }
-        let default = || self.shared.home.file("proofs").join(parsed.as_str());
+        let default = || self.shared.local.home.file("proofs").join(parsed.as_str());
         let proofs = std::path::absolute(options.proofs.clone().unwrap_or_else(default))
             .map_err(Error::usage)?;
         let upkeep = options.upkeep()?;
         let key = (name.to_owned(), ApiOptions { proofs: Some(proofs.clone()), ..options });
         let transport = self.transport.clone();
         let closed = self.shared.closed.clone();
-        let (log, connections) = (self.shared.log.clone(), self.shared.connections.clone());
+        let (log, connections) = (self.shared.log.clone(), self.shared.local.connections.clone());
         let gateway = OnceCell::new();
         let door =
             Door { transport, name: parsed, proofs, upkeep, gateway, closed, log, connections };
-        Ok(self.shared.apis().entry(key).or_insert_with(|| Api(Arc::new(door))).clone())
+        Ok(self.shared.local.apis().entry(key).or_insert_with(|| Api(Arc::new(door))).clone())
     }
 }
 

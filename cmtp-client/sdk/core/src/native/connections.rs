@@ -29,7 +29,7 @@ impl Connections {
         nodes.iter().for_each(|node| node.closed.cancel());
         drain(self.gateways.alive()).await;
         for node in nodes {
-            node.disconnect().await;
+            node.local.disconnect().await;
         }
     }
 }
