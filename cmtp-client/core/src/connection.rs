@@ -1,6 +1,10 @@
 //! A connection to one node. See `cmtp-spec/spec/09-quic.md`.
 
-#[cfg_attr(not(feature = "tunnel"), path = "connection/carrier_disabled.rs")]
+#[cfg_attr(target_arch = "wasm32", path = "connection/carrier_browser.rs")]
+#[cfg_attr(
+    not(any(feature = "tunnel", target_arch = "wasm32")),
+    path = "connection/carrier_disabled.rs"
+)]
 mod carrier;
 pub mod channel;
 pub(crate) mod client;
