@@ -147,7 +147,6 @@ impl KnownNodes {
     }
 
     /// Pins the fleet with the key `fleet` at `host` and `port`.
-    #[cfg_attr(not(feature = "keyring"), expect(dead_code, reason = "only `Caller` uses it"))]
     pub(crate) fn pin_fleet(
         &mut self,
         host: &str,
