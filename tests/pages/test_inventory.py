@@ -22,6 +22,7 @@ ELSEWHERE = [
     ("guides/nodejs.md", ["requireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
     ("guides/own-credentials.md", ["def name_user"], "apps/django_server.py"),
     ("guides/python.md", ["RequireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
+    ("guides/scaling.md", ["cmtp login"], "../interop/fleet/test_signed.py"),
 ]
 
 

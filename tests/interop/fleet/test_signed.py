@@ -7,14 +7,20 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import time
 import unittest.mock
 import uuid
+from pathlib import Path
 
 from fleets import Fleet
 from scene import BIN, Node
 from signing import Services, UdpBalancer, import_cmtp
 from storage import free_port, until
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "pages"))
+
+from blocks import block
 
 cmtp = import_cmtp()
 
@@ -336,6 +342,12 @@ class Commands(Signed):
         self.assertIn("can't read the roster", self.cmtp("call", f"{self.direct(stolen)}/0xS:echo", code=3).stderr)
         foreign = self.run_program("cmtpd", "fleet", "init", self.folder / "foreign.key").stdout.strip()
         self.assertIn("has not certified", self.cmtp("call", f"{self.direct(other, foreign)}/0xS:echo", code=3).stderr)
+
+    def test_the_guide_logs_in_calls_and_verifies(self):
+        self.start(2)
+        script = block("guides/scaling.md", "cmtp login").replace("api.example.com", self.address)
+        variables = {**self.environment, "FLEET": self.pin, "PATH": f"{BIN}:{os.environ['PATH']}"}
+        self.assertIn("signed by caller", subprocess.check_output(["bash", "-ec", script], cwd=self.folder, env=variables, text=True))
 
     def test_the_first_call_pins_the_fleet(self):
         # [FLT-25]

@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "cmtp-server/helm"
 ALERTS = ROOT / "cmtp-server/monitoring/alerts.yaml"
 VALUES, CLUSTER, INGRESS, PLATFORM, PRIVATE_AUTHORITY, AUTOSCALING = yaml_blocks("docs/guides/kubernetes.md")
-[FLEET] = yaml_blocks("docs/guides/scaling.md")
+FLEET, SIGNED_CALLS = yaml_blocks("docs/guides/scaling.md")
 HOST = "api.example.com"
 # The bodies of the writes that have reached the API.
 writes = []

@@ -110,7 +110,7 @@ class Pages(Release):
                 self.curl(f"{self.pod(number).address}:8443", "/v1/orders", "--oauth2-bearer", key)
         self.curl(self.listener("api"), self.call(key)[1], "--oauth2-bearer", key, "-o", self.home / "order.cmtp")
         until("the calls are archived", lambda: shell.attempt("cmtp audit show s3://evidence/prod 3/20 --pin $FLEET")[0] == 0)
-        self.assertIn("api_key/acme", shell.run("guides/scaling.md", "cmtp verify"))
+        self.assertIn("api_key/acme", shell.run("guides/scaling.md", "cmtp audit show s3://evidence/prod 3"))
 
         shell.run("guides/scaling.md", "console.json")
         shell.run("guides/scaling.md", "fleet block")

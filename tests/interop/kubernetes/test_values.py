@@ -5,7 +5,7 @@ import tomllib
 import unittest
 
 from control_plane import run
-from release import CHART, CLUSTER, FLEET, INGRESS, VALUES, value_options, without_tls
+from release import CHART, CLUSTER, FLEET, INGRESS, SIGNED_CALLS, VALUES, value_options, without_tls
 
 
 def render(*values):
@@ -81,6 +81,7 @@ class Values(unittest.TestCase):
             ([FLEET], False, False),
             ([FLEET, tunnel], False, True),
             ([FLEET, udp], True, False),
+            ([FLEET, SIGNED_CALLS], True, True),
         ]:
             with self.subTest(values[1:]):
                 objects = render(*values, {"networkPolicy": {"enabled": True}})
