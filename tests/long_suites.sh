@@ -48,6 +48,8 @@ long_suite web "the example page and the npm package in Chromium, under reloads,
 web() {
     tests/install python javascript system browser web
     cargo build --profile test --workspace --locked --bins --test all
+    # For any other target, this crate is empty, and the client is another.
+    cargo clippy --package cmtp-web --target wasm32-unknown-unknown --locked -- -D warnings
     cmtp-client/sdk/web/build "$CARGO_TARGET_DIR/web-package"
     CMTP_WEB="$CARGO_TARGET_DIR/web-package" tests/interop/web/run 9>&-
 }
@@ -200,13 +202,14 @@ fuel() {
 
 long_suite packages "the wheel, a Git URL and the npm package, installed in empty environments, with a node and a cluster"
 packages() {
-    tests/install javascript
+    tests/install javascript web
     cargo build --profile test --workspace --locked --lib --bins --test all
     CMTP_INSTALLED=$(mktemp -d) && export CMTP_INSTALLED
     trap 'rm -rf "$CMTP_INSTALLED"' EXIT
     # pip builds a clone with other features, so it gets a build directory of its own.
     local for_pip=(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/pip")
     if [ "${CMTP_PROFILE:-}" = dev ]; then
+        cmtp-client/sdk/web/build "$CMTP_BIN/web"
         cmtp-server/packaging/build --binaries "$CMTP_BIN" wheel npm
         install --strip "$CMTP_BIN/libcmtp_python.so" "$CMTP_INSTALLED"
         for_pip+=(CARGO="$PWD/cmtp-server/packaging/prebuilt" LIBRARY="$CMTP_INSTALLED/libcmtp_python.so")

@@ -32,6 +32,9 @@ jobs:
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "The tag is $GITHUB_REF_NAME, but Cargo.toml has $version" && exit 1; }
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - name: Install clang
+        if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install --yes clang llvm
       - name: Build
         run: cmtp-server/packaging/build --release
       - name: Test in Debian 11

@@ -17,9 +17,11 @@ make_wheel() {
 make_npm() {
     local file=cmtp-$version-$machine-$system.tgz
     install --strip "$binaries/libcmtp_node.so" "$work"
-    cmtp-client/sdk/node/assemble "$work/libcmtp_node.so" "$work/npm"
+    cmtp-client/sdk/node/assemble "$work/libcmtp_node.so" "$work/npm" "$binaries/web"
     [ "$(cd "$work/npm" && npm pkg get version)" = "\"$version\"" ] || fail "cmtp-client/sdk/node/package.json is not version $version"
     library_licence >"$work/npm/LICENSE"
+    rm -r "$work/texts"
+    licences --package cmtp-web --target wasm32-unknown-unknown >"$work/npm/web/LICENSES"
     rm -f "$out"/*.tgz
     npm pack --loglevel error --pack-destination "$work" "$work/npm" >/dev/null
     # npm's own file name is the same on every platform.
