@@ -60,7 +60,7 @@ export interface Node {
   state(): State;
   names(): Names;
   contracts(): Contracts;
-  call(target: string, data: Data | undefined, ...options: CallOptions | []): Operation<Response>;
+  call(target: string, data: Data | undefined, ...options: CallOptions): Operation<Response>;
   publish(channel: string, data: Data, key?: string): Operation<bigint | undefined>;
   subscribe(channel: string, start: Start): Source<Event>;
   resume(channel: string, sequence: bigint, time?: bigint): Source<Event>;

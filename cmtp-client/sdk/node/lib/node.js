@@ -49,7 +49,7 @@ class Node {
   /** @type {Declared["call"]} */
   async call(target, data, options) {
     const body = optional(bytes, "data", data);
-    const settings = options ? callSettings(options) : [];
+    const settings = callSettings(options || {});
     return answerOf(await run(() => this.#node.call(text("target", target), body, ...settings), options?.signal));
   }
 
