@@ -35,6 +35,7 @@ import session
 import stamp_cases
 import verdict as shown_verdict
 import tokens
+import tunnel
 from bus import *
 from claim_cases import run_claim
 from door_cases import run_door
@@ -48,6 +49,7 @@ from mcp_request import run_mcp_endpoint, run_mcp_request
 from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
 from session import *
 from stamps import run_stamp, run_stamp_file, run_stolen
+from tunnel import run_tunnel_message
 from value_cases import run_claim_amount, run_claim_commitment, run_claim_value
 
 HERE = Path(__file__).resolve().parent
@@ -3003,7 +3005,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
          lambda: stamp_cases.make(File), lambda: fleet.make(File), lambda: claim_cases.make(File), lambda: inline_cases.make(File),
-         lambda: mcp_cases.make(File), lambda: door_cases.make(File), lambda: masked.make(File)]
+         lambda: mcp_cases.make(File), lambda: door_cases.make(File), lambda: masked.make(File), lambda: tunnel.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

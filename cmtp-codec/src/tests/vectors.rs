@@ -546,8 +546,16 @@ fn to_salt(value: &Value) -> Salt {
 }
 
 /// Vector files that other crates run, because they implement the features under test.
-const OTHER_CRATES: &[&str] =
-    &["verdict", "caller", "contract", "http-signature", "idempotency-key", "revoked", "token"];
+const OTHER_CRATES: &[&str] = &[
+    "verdict",
+    "caller",
+    "contract",
+    "http-signature",
+    "idempotency-key",
+    "revoked",
+    "token",
+    "tunnel",
+];
 
 /// Keys that any case may have.
 const COMMON: [&str; 7] = ["tcId", "comment", "flags", "result", "rule", "kind", "assumes"];
