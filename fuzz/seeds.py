@@ -344,6 +344,13 @@ def listed() -> Iterator[Seed]:
     yield "capital-sharp-s", b"/STRA%E1%BA%9EE\n/stra%C3%9Fe"
 
 
+def tunnel() -> Iterator[Seed]:
+    for name, _, case in cases("tunnel"):
+        yield name, bytes.fromhex(case["input"]) * case["repeat"]
+    # As sizes, these fill a message exactly, and then try one more byte.
+    yield "full", b"".join(size.to_bytes(2, "big") for size in [4000] * 16 + [1503, 1502, 1])
+
+
 def key_of(pin: str) -> bytes:
     """The key in a DID or a fleet's ID."""
     number = 0
@@ -352,7 +359,7 @@ def key_of(pin: str) -> bytes:
     return number.to_bytes(34, "big")[2:]
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed, token)}
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed, token, tunnel)}
 TARGETS["input"] = pieces
 TARGETS["filter"] = filters
 

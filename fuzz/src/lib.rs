@@ -33,6 +33,7 @@ mod stored;
 mod summary;
 mod timestamp;
 mod token;
+mod tunnel;
 
 pub use crate::answer::answer;
 pub use crate::api::api;
@@ -55,3 +56,4 @@ pub use crate::stored::stored;
 pub use crate::summary::{summary, summary_calls};
 pub use crate::timestamp::timestamp;
 pub use crate::token::token;
+pub use crate::tunnel::tunnel;

@@ -123,6 +123,11 @@ fn listed() {
 }
 
 #[test]
+fn tunnel() {
+    replay("tunnel", cmtp_fuzz::tunnel, 16);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =
