@@ -37,6 +37,15 @@ https_proxies() {
     tests/interop/proxies/run --ignore test_tunnel.py 9>&-
 }
 
+long_suite tcp "the default tests of the client, the door, the libraries and clusters, with every call in a tunnel"
+tcp() {
+    local modules='e2e|state|names|batch|watch|events|groups|cli|identity|service_accounts|session|teams|door|proofs|sdk|cluster|drain'
+    tests/install nextest python javascript parity system
+    cargo build --profile test --workspace --locked --lib --bins --test all
+    CMTP_TRANSPORT=tcp cargo nextest run --cargo-profile test --workspace --test all --locked \
+        --filterset "test(/^($modules)::/)" 9>&-
+}
+
 long_suite tunnel-proxies "signed calls without UDP, through nginx, Squid and a TCP forward; as root"
 tunnel_proxies() {
     tests/install python parity javascript https-proxies

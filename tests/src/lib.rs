@@ -684,13 +684,17 @@ pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
 pub const ACCESS_LOG: [&str; 4] = ["sh", "-c", "exec \"$@\" --access-log", "sh"];
 
 /// Variables of `cmtp` that the developer may have set.
-const OWN: [&str; 6] = [
+const OWN: [&str; 10] = [
     "CMTP_URL",
     "CMTP_TOKEN",
     "CMTP_IDENTITY",
     "CMTP_PERSONA",
     "CMTP_PASSPHRASE",
     "CMTP_UNLOCKED_FOR",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "ALL_PROXY",
+    "all_proxy",
 ];
 
 /// Returns the Python of the tests' virtual environment, which has `tests/requirements.txt`

@@ -3,7 +3,9 @@
 mod addresses;
 mod cluster;
 mod connections;
+mod dialing;
 mod upgrades;
+mod vectors;
 
 use cmtp_codec::{Frame, Layer, SigningKey};
 use cmtp_spec::Status;
