@@ -99,6 +99,28 @@ fn cli_helpers_import_no_command() {
 }
 
 #[test]
+fn code_that_runs_in_a_browser_has_no_call_that_panics_there() {
+    // These compile for a browser, unlike Tokio's timers, so only a page that reaches one would show it.
+    let panics = |line: &&str| {
+        let is_call = ["SystemTime::now", "Timestamp::now", "Zoned::now", "process::id"]
+            .iter()
+            .any(|it| line.contains(it));
+        is_call || line.contains("std::time::") && line.contains("Instant")
+    };
+    let native = ["evidence", "https", "identity/keyring", "load", "native", "service", "testing"];
+    let mut count = 0;
+    for Source { path, code } in
+        sources("cmtp-client/core/src").chain(sources("cmtp-client/sdk/core/src"))
+    {
+        if !native.iter().any(|it| path.with_extension("").starts_with(it)) {
+            count += 1;
+            assert_eq!(code.lines().find(panics), None, "{}", path.display());
+        }
+    }
+    assert!(count > 50, "{count}");
+}
+
+#[test]
 fn quic_stays_in_its_module() {
     let mut users = users_of(CORE, "quinn::");
     users.retain(|path| !path.with_extension("").starts_with("quic"));
