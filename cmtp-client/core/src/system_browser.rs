@@ -7,9 +7,10 @@ use std::sync::Arc;
 use cmtp_codec::Digest;
 use quinn::Endpoint;
 pub(crate) use ring::{aead, error, hmac, rand};
+use rustls::SignatureScheme;
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::{cipher_suite, kx_group};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 
 /// A mark that a page cannot set.
 #[derive(Debug)]
@@ -46,6 +47,7 @@ pub(crate) fn tls_provider() -> Arc<CryptoProvider> {
             cipher_suite::TLS13_AES_128_GCM_SHA256,
         ],
         kx_groups: vec![kx_group::X25519],
+        signature_verification_algorithms: SIGNATURES,
         ..rustls::crypto::ring::default_provider()
     })
 }
@@ -54,3 +56,9 @@ pub(crate) fn tls_provider() -> Arc<CryptoProvider> {
 pub(crate) fn authorities(_provider: Arc<CryptoProvider>) -> Option<Arc<WebPkiServerVerifier>> {
     None
 }
+
+/// [QUI-3] Without authorities, only a certificate with an Ed25519 key can pass.
+static SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
+    all: &[webpki::ring::ED25519],
+    mapping: &[(SignatureScheme::ED25519, &[webpki::ring::ED25519])],
+};

@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_base::text;
 pub(crate) use cmtp_base::text::read as read_text;
+use cmtp_base::text::{self, LineReader};
 
 use crate::home::HomeError;
 
@@ -71,6 +71,16 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
 
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::open(path)
+}
+
+/// Returns those lines of a file that are text.
+pub(crate) fn read_lines(path: &Path) -> io::Result<Vec<String>> {
+    let mut reader = LineReader::new(File::open(path)?, usize::MAX);
+    let mut lines = Vec::new();
+    while let Some(line) = reader.read_line()? {
+        lines.extend(line.text().ok().map(str::to_owned));
+    }
+    Ok(lines)
 }
 
 /// Replaces a file atomically and durably.

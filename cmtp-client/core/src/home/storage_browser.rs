@@ -1,4 +1,6 @@
 //! The files of a home directory in a browser: items of `localStorage`, whose keys are their paths.
+//!
+//! An item is text already. The decoder of `cmtp_base::text` would add the tables of every charset to the page.
 
 use std::io::{self, Cursor, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -50,6 +52,10 @@ pub(crate) fn read_text(path: &Path, max: u64) -> Result<String, TextError> {
         Err(error) => error.into(),
     };
     Err(TextError { path: path.to_owned(), fault })
+}
+
+pub(crate) fn read_lines(path: &Path) -> io::Result<Vec<String>> {
+    Ok(item(path)?.lines().map(str::to_owned).collect())
 }
 
 pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cmtp_base::text;
-
+use crate::home::storage;
 use crate::identity::token::{FILE_MAX, Token};
 
 /// A configured token, and the file in which its successors appear. Clones share the newest token.
@@ -32,7 +31,7 @@ impl TokenSource {
     /// none, as during a shell redirection.
     pub(crate) fn current(&self) -> Option<Token> {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        let read = |path: &PathBuf| Token::new(&text::read(path, FILE_MAX).ok()?).ok();
+        let read = |path: &PathBuf| Token::new(&storage::read_text(path, FILE_MAX).ok()?).ok();
         *newest = self.file.as_ref().and_then(read).or(newest.take());
         newest.clone()
     }

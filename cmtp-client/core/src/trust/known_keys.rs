@@ -3,7 +3,6 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use cmtp_base::text::{Line, LineReader};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
@@ -58,19 +57,15 @@ impl KnownKeys {
     /// # Errors
     /// Any I/O error. Invalid lines are skipped.
     pub fn all(&self) -> io::Result<Vec<Arc<Verified<KeyList>>>> {
-        let mut lines = match storage::open(&self.0.file(FILE)) {
+        let lines = match storage::read_lines(&self.0.file(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            file => LineReader::new(file?, usize::MAX),
+            lines => lines?,
         };
-        let parse = |line: &Line| {
-            let bytes = HEXLOWER_PERMISSIVE.decode(line.text().ok()?.trim().as_bytes()).ok()?;
+        let parse = |line: &String| {
+            let bytes = HEXLOWER_PERMISSIVE.decode(line.trim().as_bytes()).ok()?;
             KeyList::from_bytes(bytes).ok()?.verify().ok()
         };
-        let mut lists = Vec::new();
-        while let Some(line) = lines.read_line()? {
-            lists.extend(parse(&line).map(Arc::new));
-        }
-        Ok(lists)
+        Ok(lines.iter().filter_map(parse).map(Arc::new).collect())
     }
 }
 
