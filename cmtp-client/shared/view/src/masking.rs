@@ -12,7 +12,7 @@ use cmtp_spec::{FieldIndex, Status, Step, binding};
 use crate::body_text::{BodyText, LayerFormat, PieceDecoder, unescaped, without_coding};
 use crate::conversation::{Payloads, SearchGap, Side};
 use crate::credential_text::credential_texts;
-use crate::secret_fields::{Scanner, Source};
+use crate::secret_fields::{BodyScanner, Scanner, Source};
 
 /// A search for secrets in the layers of one message, in their order.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ pub enum MaskDepth {
 /// The state between the pieces of one body.
 #[derive(Clone, Debug, Default)]
 struct Direction {
-    scanner: Scanner,
+    scanner: BodyScanner,
     coded: Option<Coded>,
     websocket: Option<Payloads>,
     has_secret: bool,
@@ -62,7 +62,7 @@ struct Coded {
 struct CodedStream {
     /// `None` after a piece that may have a secret.
     decoder: Option<PieceDecoder>,
-    scanner: Scanner,
+    scanner: BodyScanner,
     /// The bytes of the pieces that have no secret.
     clean: u64,
     /// The bytes that those pieces decode to.
@@ -211,14 +211,16 @@ impl Masker {
         has_any
     }
 
-    /// Returns about how many bytes it holds to decode the next pieces of compressed streams.
+    /// Returns about how many bytes it holds to read the next pieces of streams.
     pub fn buffered(&self) -> usize {
         let coded = [&self.request.coded, &self.response.coded];
-        coded.into_iter().flatten().map(Coded::buffered).sum()
+        coded.into_iter().flatten().map(Coded::buffered).sum::<usize>()
+            + self.response.scanner.buffered()
     }
 
-    /// Frees those bytes. Later pieces of such a stream then count as secrets.
+    /// Frees those bytes. Later pieces of a compressed stream then count as secrets.
     pub fn release(&mut self) {
+        self.response.scanner.release();
         for side in [&mut self.request, &mut self.response] {
             if let Some(coded) = &mut side.coded {
                 coded.head = Bytes::new();
@@ -262,14 +264,19 @@ impl Masker {
             Step::SERVE if layer.status == SWITCHING => {
                 self.request.websocket = Some(Payloads::new(Side::Caller));
                 self.response.websocket = Some(Payloads::new(Side::Service));
+                self.response.scanner = BodyScanner::for_messages();
                 return;
             }
-            Step::SERVE => &mut self.response,
+            Step::SERVE => {
+                let name = Some(FieldIndex::CONTENT_TYPE);
+                let content_type = layer.fields().find(|it| it.name.index() == name);
+                let content_type = content_type.map_or(&[][..], |it| &it.value);
+                self.response.scanner =
+                    BodyScanner::for_response(layer.status.0 >= 400, content_type);
+                &mut self.response
+            }
             _ => return,
         };
-        if layer.status.0 >= 400 {
-            side.scanner = Scanner::new(Source::Error);
-        }
         let coding = is_coded(layer).then(|| LayerFormat::of(layer).content_encoding).flatten();
         side.coded =
             coding.map(|coding| Coded { coding, head: Bytes::new(), length: 0, stream: None });
@@ -290,11 +297,9 @@ impl Direction {
             let mut places = Vec::new();
             for payload in payloads {
                 let start = payload.place.start;
-                let found = self.scanner.push(&plain[payload.place], echoes, !payload.is_last);
+                let found =
+                    self.scanner.push_message(&plain[payload.place], echoes, payload.is_last);
                 places.extend(found.into_iter().map(|it| it.start + start..it.end + start));
-                if payload.is_last {
-                    self.scanner = Scanner::default();
-                }
             }
             if places.is_empty() {
                 return Found::Nothing;
@@ -312,7 +317,7 @@ impl Direction {
         }
         if let Some(coded) = &mut self.coded {
             let found = match is_piece {
-                true => coded.push(data, echoes),
+                true => coded.push(data, &self.scanner, echoes),
                 false => coded.begin(data, &self.scanner, echoes, values),
             };
             if let Some(found) = found {
@@ -334,32 +339,33 @@ impl Direction {
 impl Coded {
     /// A decoder's window has at most the bytes that it has produced.
     fn buffered(&self) -> usize {
-        let decoded = self.stream.as_ref().and_then(|it| Some(it.lock().ok()?.decoded));
-        self.head.len() + decoded.unwrap_or(0).min(BodyText::MAX)
+        let stream = self.stream.as_ref().and_then(|it| it.lock().ok());
+        let held = stream.map_or(0, |it| it.decoded.min(BodyText::MAX) + it.scanner.buffered());
+        self.head.len() + held
     }
 
     /// Searches the body of the first layer. Returns `None` if nothing of it could be decoded.
     fn begin(
         &mut self,
         body: &Bytes,
-        scanner: &Scanner,
+        scanner: &BodyScanner,
         echoes: &[Vec<u8>],
         values: &mut Vec<Vec<u8>>,
     ) -> Option<Found> {
         self.head = body.clone();
-        let decoded = without_coding(body, &self.coding)?;
+        let decoded = Bytes::from(without_coding(body, &self.coding)?);
         // [WHD-6] The rest may have a secret.
         if decoded.len() >= BodyText::MAX {
             return Some(Found::NoText);
         }
-        Some(match scanner.whole(&decoded, echoes) {
+        Some(match scanner.fresh().begin(&decoded, echoes) {
             places if places.is_empty() => Found::Nothing,
             places => Found::Decoded(with_stars(&decoded, places, values)),
         })
     }
 
     /// Like [`Self::begin`], for a later piece. [WHD-6] One that costs too much to search counts as a secret.
-    fn push(&mut self, piece: &[u8], echoes: &[Vec<u8>]) -> Option<Found> {
+    fn push(&mut self, piece: &[u8], scanner: &BodyScanner, echoes: &[Vec<u8>]) -> Option<Found> {
         let head = std::mem::take(&mut self.head);
         let start = self.length;
         self.length += piece.len() as u64;
@@ -368,7 +374,7 @@ impl Coded {
         let shared = self.stream.get_or_insert_with(|| {
             Arc::new(Mutex::new(CodedStream {
                 decoder: Some(PieceDecoder::new(&self.coding, bytes)),
-                scanner: Scanner::default(),
+                scanner: scanner.fresh(),
                 clean: 0,
                 decoded: 0,
                 allowance: BodyText::MAX,
@@ -562,6 +568,23 @@ mod tests {
         ] {
             assert_eq!(first_masked(coding, &pieces), Some(3001), "{coding}");
         }
+    }
+
+    #[test]
+    fn the_deltas_of_a_compressed_stream_and_of_a_websocket_are_joined() {
+        // [WHD-6]
+        let deltas = [r#"{"delta":"pw"}"#, r#"{"delta":"d="}"#, r#"{"delta":"a"}"#];
+        let events = deltas.map(|it| format!("data: {it}\n\n"));
+        let texts = ["data: {}\n\n", "data: {}\n\n", &events[0], &events[1], &events[2]];
+        assert_eq!(first_masked("gzip", &gzip(&texts)), Some(4));
+
+        let mut masker = Masker::default();
+        masker.parts(&layer(Step::SERVE, b"").with_status(SWITCHING), true);
+        let counts = deltas.map(|it| {
+            let frame = [&[0x81, it.len() as u8][..], it.as_bytes()].concat();
+            masker.parts(&layer(Step::SEGMENT, &frame), true).len()
+        });
+        assert_eq!(counts, [0, 0, 1]);
     }
 
     #[test]

@@ -1,9 +1,16 @@
-//! [WHD-6] Finds passwords and tokens under their usual names, and JWTs anywhere.
+//! [WHD-6] Finds passwords and tokens under their usual names, and JWTs and private keys anywhere.
 
+mod base64;
+mod body;
+mod deltas;
 mod escape;
+mod events;
+mod joined;
 mod names;
 mod notation;
+mod pem;
 mod scheme;
+mod utf16;
 mod yaml;
 
 use std::cell::{LazyCell, OnceCell};
@@ -12,13 +19,15 @@ use std::ops::{Deref, Range};
 use bytes::Bytes;
 use memchr::{memchr, memmem};
 
-use crate::secret_fields::escape::Escape;
-use crate::secret_fields::names::{Hint, Hints, Name, Rule};
+use crate::secret_fields::base64::Base64;
+pub(crate) use crate::secret_fields::body::BodyScanner;
+use crate::secret_fields::escape::{Escape, starts_doubled, string_ends};
+use crate::secret_fields::names::{Hints, Name, Rule};
 use crate::secret_fields::notation::{
-    Member, Notation, Value, after_key, has_parameter, paired_value, url_password,
+    Member, Notation, Value, after_key, has_parameter, paired_value, url_escape, url_password,
 };
 
-/// A search through the pieces of one body, in time that is linear in their size.
+/// A search through the pieces of one text, in time that is linear in their size.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scanner {
     source: Source,
@@ -28,17 +37,26 @@ pub(crate) struct Scanner {
     open: Option<OpenValue>,
     /// Whether the text is a form. `None` until its start shows that.
     is_form: Option<bool>,
+    /// Whether the text begins as JSON, so that no value in it passes the end of a string.
+    is_json: bool,
+    /// The word of Base64 that continues in the next piece.
+    encoded: Option<Box<Base64>>,
 }
 
 /// The kind of a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     #[default]
-    Body,
+    Request,
+    Response,
     /// The body of a response with an error status.
     Error,
     /// A query, or a header that may have one.
     Field,
+    /// A text that the events of a response add up to.
+    Joined,
+    /// A text that was in Base64.
+    Encoded,
 }
 
 #[derive(Clone, Debug)]
@@ -53,7 +71,7 @@ struct Text<'a> {
     bytes: &'a [u8],
     /// The layers that are removed, from the outermost.
     escapes: &'a [Escape],
-    /// The [`Escape::borders`] of those layers, which few texts need.
+    /// The [`Escape::borders`] of those layers and the [`string_ends`] of JSON, which few texts need.
     borders: Option<&'a dyn Deref<Target = Vec<usize>>>,
     may_be_cut: bool,
     /// Whether it has the words of OAuth's request for a token.
@@ -67,7 +85,12 @@ type EscapedNames = [Vec<Name>; Escape::ALL.len()];
 
 impl Scanner {
     pub(crate) fn new(source: Source) -> Self {
-        Self { source, is_form: (source == Source::Field).then_some(true), ..Self::default() }
+        let is_form = match source {
+            Source::Field => Some(true),
+            Source::Joined | Source::Encoded => Some(false),
+            _ => None,
+        };
+        Self { source, is_form, ..Self::default() }
     }
 
     /// Returns the places of the values and of the `echoes` in a complete text.
@@ -76,20 +99,14 @@ impl Scanner {
     }
 
     /// Like [`Self::whole`], for a body that pieces may follow. It allocates nothing unless it finds a secret.
-    pub(crate) fn begin(&mut self, body: &Bytes, echoes: &[Vec<u8>]) -> Vec<Range<usize>> {
-        *self = Self::new(self.source);
+    fn begin(&mut self, body: &Bytes, echoes: &[Vec<u8>]) -> Vec<Range<usize>> {
         let found = self.find(body, echoes, false);
         self.tail = body.slice(tail_start(body, echoes)..);
         found
     }
 
     /// Like [`Self::whole`], for the next piece. If it `may_be_cut`, a value that is too short to tell counts as a secret.
-    pub(crate) fn push(
-        &mut self,
-        piece: &[u8],
-        echoes: &[Vec<u8>],
-        may_be_cut: bool,
-    ) -> Vec<Range<usize>> {
+    fn push(&mut self, piece: &[u8], echoes: &[Vec<u8>], may_be_cut: bool) -> Vec<Range<usize>> {
         let joined = (!self.tail.is_empty()).then(|| [&self.tail[..], piece].concat());
         let bytes = joined.as_deref().unwrap_or(piece);
         let found = self.find(bytes, echoes, may_be_cut);
@@ -111,12 +128,21 @@ impl Scanner {
             }
         };
         if let Some(open) = self.open.take() {
-            let end = escaped_end(bytes, &[], open.value, &open.escapes, start);
+            let end = escaped_end(bytes, &[], open.value, &open.escapes, start, self.is_json);
             // The closing escape may have begun in the tail.
             note(start..end.unwrap_or(bytes.len()).max(start));
             self.open = end.is_none().then_some(open);
         }
-        self.find_named(&Text::new(bytes, &[], may_be_cut), &mut note);
+        if start == 0 {
+            self.is_json = starts_json(bytes);
+        }
+        let is_json = self.is_json;
+        let ends = LazyCell::new(|| if is_json { string_ends(bytes) } else { Vec::new() });
+        let text = Text { borders: Some(&ends), ..Text::new(bytes, &[], may_be_cut) };
+        let has_hint = self.find_named(&text, &mut note);
+        if (has_hint || self.encoded.is_some()) && self.source != Source::Encoded {
+            Base64::find(&mut self.encoded, bytes, start).into_iter().for_each(&mut note);
+        }
         for echo in echoes.iter().filter(|it| it.len() <= bytes.len()) {
             // Preparing the search for a long echo costs more than reading a small body.
             let Some(mut from) = memmem::find(bytes, &echo[..echo.len().min(ECHO_START)]) else {
@@ -131,26 +157,24 @@ impl Scanner {
     }
 
     /// Notes the places of the values of names, and of JWTs. No escaping changes the letters of either.
-    fn find_named(&mut self, text: &Text<'_>, note: &mut dyn FnMut(Range<usize>)) {
+    ///
+    /// Returns whether the text may have JSON in Base64.
+    fn find_named(&mut self, text: &Text<'_>, note: &mut dyn FnMut(Range<usize>)) -> bool {
         self.is_form = self.is_form.or_else(|| starts_form(text.bytes));
-        // Every notation, URL and JWT has one of these signs or an escape, and many headers have none.
-        let is_sign = |it: &u8| matches!(it, b':' | b'=' | b'>' | b'.' | b'\\' | b'%' | b'&');
-        if text.bytes.len() <= SHORT_MAX && !text.bytes.iter().any(is_sign) {
-            return;
+        // Every notation, URL and JWT has one of these signs or an escape, and [`OBJECT`] has a `J`. Many headers
+        // have none.
+        let is_sign =
+            |it: &u8| matches!(it, b':' | b'=' | b'>' | b'.' | b'\\' | b'%' | b'&' | b'J');
+        if text.bytes.len() <= SHORT_MAX && !text.may_be_cut && !text.bytes.iter().any(is_sign) {
+            return false;
         }
         let mut escaped = EscapedNames::default();
         let mut hints = Hints::new(text.bytes);
-        while let Some(hint) = hints.next() {
-            match hint {
-                Hint::Name(name) => hints.skip_to(self.read(text, name, &mut escaped, note)),
-                Hint::Claims(start) => {
-                    if first_bytes(text.bytes, Value::Word, start).len() == RANDOM_MIN {
-                        let end = self.end(text, Value::Word, start);
-                        note(start..end);
-                        hints.skip_to(end);
-                    }
-                }
-            }
+        let mut has_hint = false;
+        while let Some(name) = hints.next() {
+            let read = self.read(text, name, &mut escaped, note);
+            has_hint |= name.rule == Rule::Claims || read > name.end;
+            hints.skip_to(read);
         }
         scheme::find_escaped(text.bytes, |colon| {
             self.read(text, colon, &mut escaped, note);
@@ -158,6 +182,7 @@ impl Scanner {
         if escaped.iter().any(|it| !it.is_empty()) {
             self.read_escaped(text, escaped, note);
         }
+        has_hint
     }
 
     /// Notes the places of the values of `name`, and returns the end of the bytes that have no other secret.
@@ -180,25 +205,33 @@ impl Scanner {
             Rule::Key if self.source != Source::Field => return read,
             Rule::Code if !may_be_equals_sign(after) && !text.is_grant() => return read,
             Rule::Url => {
-                match &bytes[name.start..] {
-                    [b':', b'/', b'/', ..] => {
-                        url_password(bytes, name.start + 3, text.may_be_cut)
-                            .into_iter()
-                            .for_each(note);
+                defer(read_url(text, name.start, note));
+                return read;
+            }
+            Rule::Claims => {
+                match bytes[..name.start] {
+                    [.., b'.'] => return self.read_jwt(text, name, note),
+                    [.., b'2', b'E' | b'e'] | [.., b'6' | b'E' | b'e', b';'] => {
+                        defer(Escape::before(bytes, name.start));
                     }
-                    // In `\\\&#47;` the backslashes belong to inner layers.
-                    [b':', slashes @ ..] => {
-                        defer(Escape::starting(skip_backslashes(slashes)).or(Some(Escape::Json)));
-                    }
-                    _ => defer(Escape::before(bytes, name.start)),
+                    _ => {}
                 }
                 return read;
             }
+            Rule::Pem => return self.read_key(text, name.end, note),
             _ => {}
         }
         let is_plain_form = self.is_form == Some(true) && text.escapes.is_empty();
         let parameter = if is_plain_form { Value::Parameter } else { Value::Embedded };
         let mut next = Member::read(bytes, name, parameter);
+        // Only the layer of an embedded text shows where its first line ends.
+        let opener = next.as_ref().and_then(|it| it.opener).filter(|it| !text.is_opened_at(*it));
+        next = next.filter(|_| opener.is_none());
+        if after.starts_with(b"\"\"") {
+            defer(Some(Escape::Csv));
+        }
+        let mut is_doubled = after.starts_with(b"''") || is_after_doubled(&bytes[..name.start]);
+        let mut is_in_string = false;
         let mut escape = None;
         if next.is_none() {
             // The header of a block may have words before its escaped line break.
@@ -207,8 +240,21 @@ impl Scanner {
             escape = header.and_then(|it| Escape::first(it, yaml::GAP_MAX));
             escape = escape.or_else(|| Escape::around(bytes, name.start..name.end));
             escape = escape.or_else(|| Escape::around(after, paired_value(after)?));
+            if let Some(opener) = opener {
+                let has_break =
+                    || Escape::first(after, yaml::GAP_MAX).filter(|it| *it == Escape::Json);
+                escape = escape.or_else(has_break);
+                match Escape::opened_by(bytes[opener]) {
+                    Some(Escape::Doubled) => is_doubled = true,
+                    layer => escape = escape.or(layer),
+                }
+            }
         }
         while let Some(member) = next {
+            if member.value.has_apostrophes() && starts_doubled(bytes, member.start - 1) {
+                is_doubled = true;
+                break;
+            }
             let begun = first_bytes(bytes, member.value, member.start);
             let is_secret = self.is_secret(text, name.rule, &member, begun);
             let end = match is_secret {
@@ -224,6 +270,9 @@ impl Scanner {
                 escape =
                     Escape::around(bytes, end..end).or_else(|| Escape::before(bytes, name.start));
             }
+            // In a string with the other quote, those backslashes escape this one.
+            is_in_string |= bytes[..end].ends_with(br"\\")
+                && self.may_be_in_string(text, name.start, member.value);
             if is_secret {
                 let is_string = matches!(member.value, Value::Quoted(_) | Value::Phrase);
                 note_value(bytes, member.start..end, is_string, note);
@@ -232,8 +281,51 @@ impl Scanner {
                 }
             }
         }
-        defer(if yaml::is_wrapped(&bytes[..name.start]) { Some(Escape::Json) } else { escape });
+        let is_in_string = is_in_string || yaml::is_wrapped(&bytes[..name.start]);
+        defer(if is_in_string { Some(Escape::Json) } else { escape });
+        defer(Some(Escape::Doubled).filter(|_| is_doubled));
         read
+    }
+
+    /// Like [`Self::read`], for the signature after the `claims` of a JWT.
+    fn read_jwt(
+        &mut self,
+        text: &Text<'_>,
+        claims: Name,
+        note: &mut dyn FnMut(Range<usize>),
+    ) -> usize {
+        if first_bytes(text.bytes, Value::Word, claims.start).len() < RANDOM_MIN {
+            return claims.end;
+        }
+        let end = self.end(text, Value::Word, claims.start);
+        note(claims.start + jwt_claims_end(&text.bytes[claims.start..end])..end);
+        end
+    }
+
+    /// Like [`Self::read`], for the private key at `start`.
+    fn read_key(
+        &mut self,
+        text: &Text<'_>,
+        start: usize,
+        note: &mut dyn FnMut(Range<usize>),
+    ) -> usize {
+        let end = match pem::has_key(&text.bytes[start..]) {
+            Some(true) => self.end(text, Value::Pem, start),
+            None if text.may_be_cut => text.bytes.len(),
+            _ => start,
+        };
+        note_value(text.bytes, start..end, true, note);
+        end
+    }
+
+    /// Returns whether the byte at `at` may be in a string that has another quote than `value`.
+    fn may_be_in_string(&self, text: &Text<'_>, at: usize, value: Value) -> bool {
+        let is_json = self.is_json && !text.escapes.contains(&Escape::Json);
+        let before = &text.bytes[at.saturating_sub(yaml::GAP_MAX)..at];
+        match value {
+            Value::Quoted(b'"') => !is_json && before.contains(&b'\''),
+            _ => value.has_apostrophes() && (is_json || before.contains(&b'"')),
+        }
     }
 
     /// Reads names again without the layer that hides their punctuation.
@@ -248,7 +340,9 @@ impl Scanner {
         {
             let unescaped = escape.remove(text.bytes);
             let escapes = [text.escapes, &[escape]].concat();
-            let borders = LazyCell::new(|| escape.borders(text.bytes, &unescaped, text.borders()));
+            let is_json = self.is_json && !text.escapes.contains(&Escape::Json);
+            let borders =
+                LazyCell::new(|| escape.borders(text.bytes, &unescaped, text.borders(), is_json));
             let inner = Text {
                 borders: Some(&borders),
                 ..Text::new(&unescaped.bytes, &escapes, text.may_be_cut)
@@ -285,21 +379,48 @@ impl Scanner {
         {
             return false;
         }
+        if member.opener.is_some() && !is_form && !self.is_first_line(text, member) {
+            return false;
+        }
         match rule {
             Rule::Ending => !member.has_prefix || is_undecided || !is_flag(begun),
+            // An address of Ethereum, a language model's special token, a variable or a path.
+            Rule::Random
+                if member.has_prefix
+                    && matches!(begun, [b'0', b'x', ..] | [b'<' | b'$' | b'{' | b'/', ..]) =>
+            {
+                false
+            }
             Rule::Random => is_undecided || is_random(text.bytes, member, text.may_be_cut),
             // An address or an order has a code and a state too, and HTML has an element.
             Rule::Code if member.notation == Notation::Other => false,
             Rule::Code => text.is_grant() || is_form && is_long && text.has_state(),
             Rule::Key => is_form && is_long,
             Rule::Form => is_form,
-            Rule::Url => false,
+            Rule::Url | Rule::Claims | Rule::Pem => false,
         }
+    }
+
+    /// Returns whether `member` is the first line of embedded YAML, and not in a message such as
+    /// `password: too short`.
+    fn is_first_line(&self, text: &Text<'_>, member: &Member) -> bool {
+        let start = member.start;
+        if member.value != Value::Line {
+            return next_border(text.borders(), start - 1) != Some(start - 1);
+        }
+        let border = next_border(text.borders(), start);
+        let rest = &text.bytes[start..border.unwrap_or(text.bytes.len())];
+        let is_undecided = text.may_be_cut && border.is_none() && rest.len() < yaml::GAP_MAX;
+        let line = &rest[..rest.len().min(yaml::GAP_MAX)];
+        is_undecided
+            || line.contains(&b'\n')
+            || self.source != Source::Error && !line.contains(&b' ')
     }
 
     /// Returns the end of the value at `start`, and remembers whether the next piece has more of it.
     fn end(&mut self, text: &Text<'_>, value: Value, start: usize) -> usize {
-        let border = value.ends_at_border().then(|| next_border(text.borders(), start)).flatten();
+        let has_border = value.ends_at_border() || self.is_json && value != Value::Quoted(b'"');
+        let border = has_border.then(|| next_border(text.borders(), start)).flatten();
         let rest = &text.bytes[start..border.unwrap_or(text.bytes.len())];
         if let Some(length) = value.end(rest, 0).or(border.map(|_| rest.len())) {
             let is_cut_escape = match &text.bytes[start + length..] {
@@ -334,6 +455,14 @@ impl<'a> Text<'a> {
         self.borders.map_or(&[], |it| it)
     }
 
+    /// Returns whether the text of the last layer begins after the byte at `at`.
+    fn is_opened_at(&self, at: usize) -> bool {
+        let byte = self.bytes[at];
+        let layer = self.escapes.last().copied();
+        (layer == Escape::opened_by(byte) || byte == b'\'' && layer == Some(Escape::Json))
+            && (b"=>".contains(&byte) || next_border(self.borders(), at) == Some(at))
+    }
+
     fn is_grant(&self) -> bool {
         *self.is_grant.get_or_init(|| GRANT.iter().all(|it| memmem::find(self.bytes, it).is_some()))
     }
@@ -341,6 +470,31 @@ impl<'a> Text<'a> {
     fn has_state(&self) -> bool {
         *self.has_state.get_or_init(|| has_parameter(self.bytes, "state="))
     }
+}
+
+/// Notes the password of the URL whose scheme ends at `colon`, or returns the layer that may hide it.
+fn read_url(text: &Text<'_>, colon: usize, note: &mut dyn FnMut(Range<usize>)) -> Option<Escape> {
+    match &text.bytes[colon..] {
+        [b':', b'/', b'/', ..] => {
+            let password = url_password(text.bytes, colon + 3, text.may_be_cut);
+            let escape = password.is_none().then(|| url_escape(text.bytes, colon + 3));
+            password.into_iter().for_each(note);
+            escape?
+        }
+        // In `\\\&#47;` the backslashes belong to inner layers.
+        [b':', slashes @ ..] => Escape::starting(skip_backslashes(slashes)).or(Some(Escape::Json)),
+        _ => Escape::before(text.bytes, colon),
+    }
+}
+
+/// Returns whether a doubled quote precedes the word that `before` ends with.
+fn is_after_doubled(before: &[u8]) -> bool {
+    let word = before
+        .iter()
+        .rev()
+        .take(SHORT_MAX)
+        .take_while(|it| it.is_ascii_alphanumeric() || **it == b'_');
+    before[..before.len() - word.count()].ends_with(b"''")
 }
 
 /// Notes the `place` of a value, without its first line break if it `is_string`.
@@ -368,15 +522,19 @@ fn escaped_end(
     value: Value,
     escapes: &[Escape],
     from: usize,
+    is_json: bool,
 ) -> Option<usize> {
     let Some((outer, inner)) = escapes.split_first() else {
         let border = next_border(borders, from);
         return value.end(&bytes[..border.unwrap_or(bytes.len())], from).or(border);
     };
     let text = outer.remove(bytes);
-    let borders =
-        if value.ends_at_border() { outer.borders(bytes, &text, borders) } else { Vec::new() };
-    escaped_end(&text.bytes, &borders, value, inner, text.place(from))
+    let borders = if value.ends_at_border() {
+        outer.borders(bytes, &text, borders, is_json)
+    } else {
+        Vec::new()
+    };
+    escaped_end(&text.bytes, &borders, value, inner, text.place(from), false)
         .map(|end| text.escaped_place(end))
 }
 
@@ -412,6 +570,13 @@ fn starts_form(bytes: &[u8]) -> Option<bool> {
     }
 }
 
+/// Returns whether a text begins with an object or a list of JSON that has a string.
+fn starts_json(bytes: &[u8]) -> bool {
+    let mut start = bytes.iter().take(SHORT_MAX);
+    matches!(bytes, [b'{' | b'[', ..])
+        && start.find(|it| !matches!(it, b'{' | b'[') && !it.is_ascii_whitespace()) == Some(&b'"')
+}
+
 /// Returns whether a space separates the first pairs of a text, as in `time=1 level=info`.
 fn starts_log(bytes: &[u8]) -> bool {
     let first = bytes.iter().take(TAIL_MIN).take_while(|it| !matches!(it, b'&' | b'\n'));
@@ -428,7 +593,7 @@ fn tail_start(bytes: &[u8], echoes: &[Vec<u8>]) -> usize {
 fn jwt_claims_end(secret: &[u8]) -> usize {
     let mut rest = secret;
     for _ in 0..2 {
-        let end = rest.iter().position(|it| !it.is_ascii_alphanumeric() && !b"-_".contains(it));
+        let end = rest.iter().position(|it| !it.is_ascii_alphanumeric() && !b"-_*".contains(it));
         match end.map(|end| &rest[end..]) {
             Some([b'.', after @ ..]) if rest.starts_with(b"eyJ") && !after.is_empty() => {
                 rest = after
@@ -454,11 +619,13 @@ fn is_flag(value: &[u8]) -> bool {
 
 /// The values of a name such as `has_password`.
 const FLAGS: [&str; 8] = ["0", "1", "false", "true", "no", "yes", "off", "on"];
+/// The start of an object of JSON in Base64.
+const OBJECT: &str = "eyJ";
 /// The words of OAuth's request for a token.
 const GRANT: [&[u8]; 2] = [b"grant_type", b"authorization_code"];
 /// Bytes. A shorter value under a common name is more likely a postal code or a word.
 const RANDOM_MIN: usize = 16;
-/// Layers of escaping. Each further one would triple the passes that a hostile body can cause.
+/// Layers of escaping. Each further one would multiply the passes that a hostile body can cause.
 const ESCAPES_MAX: usize = 3;
 /// Bytes. Reading so many one by one costs less than starting a vectorized search.
 const SHORT_MAX: usize = 48;

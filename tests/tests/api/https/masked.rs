@@ -132,6 +132,7 @@ fn the_logins_of_common_frameworks_leave_no_secret() {
         ("<Login><Password>hunter2</Password></Login>", "<SessionToken>hunter2-x</SessionToken>"),
         (r#"{"query": "mutation { login(password: \"hunter2\") }"}"#, "{}"),
         ("next=%2F%3Faccess_token%3Dhunter2", r#"{"form": {"pwd": ["hunter2-x"]}}"#),
+        ("m: 'password: ''#hunter2''\n\n  '\n", r#"{"github_token": "hunter2-0123456789"}"#),
     ];
     for (sent, received) in logins {
         public.scene.exchange(&public.door, public.call("POST /login").body(sent), |it| {
@@ -260,6 +261,18 @@ fn a_route_keeps_secrets_and_withholding_stores_no_box() {
     assert!(!has_entry(node.data(), "hunter2"));
 }
 
+/// Returns the entry of the masked stream that has `text`, once it has ended.
+fn ended_stream(home: &Home, node: &Node, text: &str) -> String {
+    until("the stream has ended", || {
+        let entry = search(home, node, text).pop()?;
+        let file = home.file("ended");
+        node.cmtpd(&["unmask", &entry, "--save", file.to_str().unwrap()])
+            .status
+            .success()
+            .then_some(entry)
+    })
+}
+
 #[test]
 fn a_value_is_masked_across_pieces() {
     // [WHD-6]
@@ -274,16 +287,28 @@ fn a_value_is_masked_across_pieces() {
     ];
     pieces.iter().for_each(|piece| stream.pass(piece));
     drop(stream);
-    let entry = until("the stream has ended", || {
-        let entry = search(home, node, "order-4711").pop()?;
-        let file = home.file("ended");
-        node.cmtpd(&["unmask", &entry, "--save", file.to_str().unwrap()])
-            .status
-            .success()
-            .then_some(entry)
-    });
+    let entry = ended_stream(home, node, "order-4711");
     assert_eq!(masked_calls(home, node), 1);
     assert_eq!(response_body(&unmasked(home, node, &entry)), pieces.concat().as_bytes());
+}
+
+#[test]
+fn a_value_is_masked_in_the_deltas_of_a_tool_call() {
+    // [WHD-6]
+    let public = Public::new("");
+    let Scene { home, node, .. } = &public.scene;
+    let (mut stream, _) = public.stream(public.call("GET /events"));
+    let parts =
+        [r#"{"pass"#, r#"word": ""#, "hunter2", "hunter2", r#"", "ref": "ord"#, r#"er-4711"}"#];
+    let events = parts.map(|part| {
+        let call = json!({"index": 0, "function": {"arguments": part}});
+        format!("data: {}\n\n", json!({"choices": [{"index": 0, "delta": {"tool_calls": [call]}}]}))
+    });
+    events.iter().for_each(|event| stream.pass(event));
+    drop(stream);
+    let entry = ended_stream(home, node, "order-4711");
+    assert_eq!(masked_calls(home, node), 1);
+    assert_eq!(response_body(&unmasked(home, node, &entry)), events.concat().as_bytes());
 }
 
 #[test]

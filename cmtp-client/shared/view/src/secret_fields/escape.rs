@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use memchr::{memchr, memchr_iter, memchr2_iter};
+use memchr::{memchr, memchr_iter, memchr3_iter};
 use percent_encoding::percent_decode;
 
 use crate::body_text::json_escape;
@@ -11,12 +11,16 @@ use crate::secret_fields::yaml;
 /// A way to embed a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Escape {
-    /// In a JSON string, or in YAML's double quotes.
+    /// In a JSON string, in YAML's double quotes, or in a string of Python.
     Json,
     /// In a URL or a form.
     Percent,
     /// In XML or HTML.
     Entity,
+    /// In the single quotes of YAML or SQL, which double an apostrophe.
+    Doubled,
+    /// In a cell of CSV, which doubles a quote.
+    Csv,
 }
 
 /// A text without one layer of escaping. Each escape has become one byte.
@@ -32,12 +36,38 @@ struct Place {
     unescaped: usize,
 }
 
+/// The strings of a line, which may have either quote.
+struct Quotes<'a> {
+    open: Option<u8>,
+    /// The borders of the outer layers that have not been passed.
+    outer: &'a [usize],
+}
+
 impl Escape {
-    pub(super) const ALL: [Self; 3] = [Self::Json, Self::Percent, Self::Entity];
+    pub(super) const ALL: [Self; 5] =
+        [Self::Json, Self::Percent, Self::Entity, Self::Doubled, Self::Csv];
+    /// The kinds that an escape gives away. Two quotes are more often an empty string.
+    const MARKED: [Self; 3] = [Self::Json, Self::Percent, Self::Entity];
+
+    /// Returns the escaping of a text that is embedded after `byte`.
+    pub(super) fn opened_by(byte: u8) -> Option<Self> {
+        match byte {
+            b'"' => Some(Self::Json),
+            b'=' => Some(Self::Percent),
+            b'>' => Some(Self::Entity),
+            b'\'' => Some(Self::Doubled),
+            _ => None,
+        }
+    }
+
+    /// Returns the character and the length of the escape that `bytes` begin with.
+    pub(super) fn character(bytes: &[u8]) -> Option<(char, usize)> {
+        Self::MARKED.into_iter().find(|it| bytes.first() == Some(&it.mark()))?.read(bytes)
+    }
 
     /// Returns the kind of the escape that `bytes` begin with.
     pub(super) fn starting(bytes: &[u8]) -> Option<Self> {
-        let escape = Self::ALL.into_iter().find(|it| bytes.first() == Some(&it.mark()))?;
+        let escape = Self::MARKED.into_iter().find(|it| bytes.first() == Some(&it.mark()))?;
         escape.read(bytes).map(|_| escape)
     }
 
@@ -71,16 +101,32 @@ impl Escape {
 
     /// Returns the places in `text` at which an embedded text ends, such as the quotes of JSON's strings.
     ///
-    /// `text` is `escaped` without these escapes, and `outer` has such places in `escaped`.
-    pub(super) fn borders(self, escaped: &[u8], text: &Unescaped, outer: &[usize]) -> Vec<usize> {
+    /// `text` is `escaped` without these escapes, and `outer` has such places in `escaped`. If `escaped`
+    /// `is_json`, none of its strings has single quotes.
+    pub(super) fn borders(
+        self,
+        escaped: &[u8],
+        text: &Unescaped,
+        outer: &[usize],
+        is_json: bool,
+    ) -> Vec<usize> {
         let own = match self {
-            Self::Json => memchr2_iter(b'"', b'"', escaped),
-            Self::Percent => memchr2_iter(b'"', b'&', escaped),
-            Self::Entity => memchr2_iter(b'<', b'<', escaped),
+            Self::Json if is_json => memchr3_iter(b'"', b'"', b'"', escaped),
+            Self::Json => memchr3_iter(b'"', b'\'', b'\n', escaped),
+            Self::Percent => memchr3_iter(b'"', b'&', b'&', escaped),
+            Self::Entity => memchr3_iter(b'<', b'<', b'<', escaped),
+            Self::Doubled | Self::Csv => {
+                memchr3_iter(self.mark(), self.mark(), self.mark(), escaped)
+            }
         };
         let own = own.filter(|at| {
-            text.escaped_place(text.place(*at)) == *at && Self::starting(&escaped[*at..]).is_none()
+            let rest = &escaped[*at..];
+            text.escaped_place(text.place(*at)) == *at
+                && Self::starting(rest).is_none()
+                && (rest[0] != self.mark() || self.read(rest).is_none())
         });
+        let mut quotes = Quotes { open: None, outer };
+        let own = own.filter(|at| self != Self::Json || quotes.is_border(escaped, *at));
         let mut borders: Vec<_> =
             own.chain(outer.iter().copied()).map(|at| text.place(at)).collect();
         borders.sort_unstable();
@@ -111,6 +157,8 @@ impl Escape {
             Self::Json => b'\\',
             Self::Percent => b'%',
             Self::Entity => b'&',
+            Self::Doubled => b'\'',
+            Self::Csv => b'"',
         }
     }
 
@@ -121,7 +169,7 @@ impl Escape {
                 // YAML's wrap stands for nothing, so it counts as a part of the next character.
                 let wrap = yaml::wrap_length(bytes).unwrap_or(0);
                 let (character, length) = match &bytes[wrap..] {
-                    [b'\\', b' ', ..] => (' ', 2),
+                    [b'\\', byte @ (b' ' | b'\''), ..] => (char::from(*byte), 2),
                     escape @ [b'\\', ..] => json_escape(escape)?,
                     other => (char::from(*other.first()?), 1),
                 };
@@ -136,6 +184,9 @@ impl Escape {
                 let length = memchr(b';', &bytes[..bytes.len().min(ENTITY_MAX)])? + 1;
                 let decoded = htmlize::unescape(str::from_utf8(&bytes[..length]).ok()?);
                 Some((decoded.parse().ok()?, length))
+            }
+            Self::Doubled | Self::Csv => {
+                bytes.starts_with(&[self.mark(); 2]).then_some((self.mark().into(), 2))
             }
         }
     }
@@ -160,6 +211,61 @@ impl Unescaped {
     fn last_of(&self, count: usize) -> Place {
         self.ends[..count].last().copied().unwrap_or_default()
     }
+}
+
+impl Quotes<'_> {
+    /// Returns whether a string begins or ends at the next quote or line break, which is at `at`.
+    fn is_border(&mut self, text: &[u8], at: usize) -> bool {
+        let (passed, outer) = self.outer.split_at(self.outer.partition_point(|it| *it <= at));
+        self.outer = outer;
+        if !passed.is_empty() || text[at] == b'\n' {
+            self.open = None;
+        }
+        let opens = matches!(text[..at], [] | [.., b' ' | b'{' | b'[' | b'(' | b',' | b':' | b'=']);
+        match (self.open, text[at]) {
+            (_, b'\n') => return false,
+            _ if passed.last() == Some(&at) => return false,
+            (None, b'\'') if !opens => return false,
+            (None, quote) => self.open = Some(quote),
+            (Some(open), quote) if open == quote => self.open = None,
+            (Some(_), _) => return false,
+        }
+        true
+    }
+}
+
+/// Returns whether a string with doubled quotes begins at `start`, and not an empty one.
+pub(super) fn starts_doubled(bytes: &[u8], start: usize) -> bool {
+    let is_spaced = bytes[..start].ends_with(b" ");
+    let bytes = &bytes[start..bytes.len().min(start + yaml::GAP_MAX)];
+    let apostrophes = |at: usize| bytes[at..].iter().take_while(|it| **it == b'\'').count();
+    let length = apostrophes(0);
+    if length == 0 || length % 2 == 1 {
+        return false;
+    }
+    match &bytes[length..] {
+        [] | [b'\r' | b'\n', ..] => false,
+        // A password may begin with a separator too. A text with spaces would have one after a real separator,
+        // and any text would have a separator before its next string.
+        rest @ [first, ..] if length == 2 && b",;)]}>/\"\\` ".contains(first) => {
+            memchr(b'\'', rest).is_some_and(|at| {
+                let is_tight = is_spaced && !rest[..at].iter().take(4).any(u8::is_ascii_whitespace);
+                let length = apostrophes(length + at);
+                length % 2 == 0 && (is_tight || length > 2 || !b":=,([ ".contains(&rest[at - 1]))
+            })
+        }
+        _ => true,
+    }
+}
+
+/// Returns the places of the quotes that end the strings of JSON.
+pub(super) fn string_ends(json: &[u8]) -> Vec<usize> {
+    let is_end = |at: &usize| {
+        let backslashes = json[..*at].iter().rev().take_while(|it| **it == b'\\').count();
+        backslashes % 2 == 0
+            && matches!(json[at + 1..].trim_ascii_start(), [b',' | b'}' | b']', ..])
+    };
+    memchr_iter(b'"', json).filter(is_end).collect()
 }
 
 /// Bytes between a name and an escape, such as `": [`, with some white space.

@@ -9,7 +9,7 @@ use crate::body_text::HEADERS_END;
 use crate::secret_fields::escape::Escape;
 use crate::secret_fields::names::{Name, Rule};
 use crate::secret_fields::yaml::{self, is_space};
-use crate::secret_fields::{ESCAPES_MAX, RANDOM_MIN};
+use crate::secret_fields::{ESCAPES_MAX, RANDOM_MIN, pem};
 
 /// The value of a name.
 pub(super) struct Member {
@@ -21,6 +21,8 @@ pub(super) struct Member {
     pub(super) start: usize,
     /// The column beyond which further lines continue a [`Value::Line`].
     column: Option<usize>,
+    /// The place of the byte before a line of YAML that has no line break before it, and may begin an embedded text.
+    pub(super) opener: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub(super) enum Notation {
 pub(super) enum Value {
     /// The content of a string with this quote.
     Quoted(u8),
+    /// The content of a string with three quotes, as in GraphQL and TOML.
+    Triple,
     /// The text after an apostrophe, which may be prose within a JSON string.
     Phrase,
     /// A field of `multipart/form-data`.
@@ -65,6 +69,8 @@ pub(super) enum Value {
     Section,
     /// A number or a JWT, whose signature may be masked already.
     Word,
+    /// A private key between the lines of PEM.
+    Pem,
 }
 
 /// A name with the bytes around it.
@@ -74,8 +80,7 @@ struct Context<'a> {
     name: &'a [u8],
     before: &'a [u8],
     after: &'a [u8],
-    /// The length of the whole text.
-    length: usize,
+    text: &'a [u8],
 }
 
 impl Member {
@@ -87,7 +92,7 @@ impl Member {
             name: &bytes[name.start..name.end],
             before: before.strip_prefix(BYTE_ORDER_MARK).unwrap_or(before),
             after: &bytes[name.end..],
-            length: bytes.len(),
+            text: bytes,
         };
         context
             .in_json()
@@ -100,10 +105,18 @@ impl Member {
 
     /// Returns the next string of a list or the further lines of a value, after the part that ends at `end`.
     pub(super) fn next(&self, bytes: &[u8], end: usize) -> Option<Self> {
-        if let Some(column) = self.column {
-            let rest = yaml::indented(&bytes[end..], column)?;
+        // Single quotes indent their further lines, and have an empty one for each line break.
+        let is_quoted = self.opener.is_some() && bytes[end..].starts_with(b"\n\n");
+        if let Some(column) = self.column.filter(|_| !is_quoted)
+            && let Some(rest) = yaml::indented(&bytes[end..], column)
+        {
             let start = bytes.len() - rest.len();
-            return Some(Self { value: Value::Block(column), start, column: None, ..*self });
+            let value = Value::Block(column);
+            return Some(Self { value, start, column: None, opener: None, ..*self });
+        }
+        if matches!(self.value, Value::Line | Value::Items(_)) {
+            let start = bytes.len() - yaml::folded(&bytes[..end], &bytes[end..])?.len();
+            return Some(Self { start, opener: None, ..*self });
         }
         if self.notation != Notation::List {
             return None;
@@ -138,6 +151,7 @@ impl Value {
     /// Returns whether other names may be in the value `text`, with secrets that reach beyond it.
     pub(super) fn may_have_names(self, text: &[u8]) -> bool {
         match self {
+            _ if pem::is_header(text) => true,
             // An element has attributes.
             Self::Text | Self::CutText => true,
             // The line may be one of a mapping in braces.
@@ -193,6 +207,8 @@ impl Value {
             Self::Text => (last == b'<').then_some(1),
             Self::CutText => matches!(last, b'<' | b'\n').then_some(1),
             Self::Section => text.ends_with(b"]]>").then_some(3),
+            Self::Triple => text.ends_with(TRIPLE).then_some(TRIPLE.len()),
+            Self::Pem => pem::closer(text),
             Self::Word => {
                 (!last.is_ascii_alphanumeric() && !b"-._+/=*".contains(&last)).then_some(1)
             }
@@ -231,6 +247,7 @@ impl Context<'_> {
         if let Some((value, column)) = self.in_item().filter(|_| parameter == Value::Embedded) {
             return Some(Member {
                 column,
+                opener: column.and_then(|_| self.opener()),
                 ..self.member(Notation::Form, is_start, (value, rest))?
             });
         }
@@ -243,7 +260,7 @@ impl Context<'_> {
         let key = self.before_key();
         let unquoted = quoted_end(key).unwrap_or(key);
         let (column, last) = yaml::indentation(unquoted.strip_suffix(b"- ")?);
-        matches!(last, None | Some(b'\n')).then(|| match quoted(&key[unquoted.len()..]) {
+        last.is_none_or(|it| b"\n\"'".contains(&it)).then(|| match quoted(&key[unquoted.len()..]) {
             Some((value, _)) => (value, None),
             None => (Value::Line, Some(column)),
         })
@@ -300,7 +317,7 @@ impl Context<'_> {
 
     /// Reads the `value` after a name that is a value itself, as in Kubernetes' `env`.
     fn in_pair(self) -> Option<Member> {
-        let word = paired_value(self.after).filter(|_| self.rule == Rule::Ending)?;
+        let word = paired_value(self.after).filter(|_| self.rule.may_have_prefix())?;
         let context =
             Self { before: &self.after[..word.start], after: &self.after[word.end..], ..self };
         context.in_json().or_else(|| context.in_mapping())
@@ -319,12 +336,15 @@ impl Context<'_> {
         let may_close = quoted(rest).is_some_and(|(_, value)| {
             value.starts_with(b"/>") || value.first().is_none_or(|it| b",;)]}> \r\n".contains(it))
         });
+        let opener = self.opener().filter(|_| may_close && *sign == b':');
         let is_start = |before: &[u8]| match before {
-            [.., b'"' | b'\'' | b';' | b'&' | b'?'] => !may_close,
+            [.., b'"' | b'\'' | b';' | b'&' | b'?'] => !may_close || opener.is_some(),
+            [.., b'=' | b'>'] => *sign == b':',
             [.., letter, b' '] if letter.is_ascii_alphabetic() => !may_close || *sign == b'=',
             _ => before.last().is_none_or(|it| b" \t\n+({,:".contains(it)),
         };
         let mut member = self.strings(Notation::Other, is_start, rest)?;
+        member.opener = opener.filter(|it| !matches!(self.text[it + 1], b' ' | b'+' | b'-'));
         if member.value.has_apostrophes() && (*sign == b'=' || self.is_in_sentence()) {
             member.value = Value::Phrase;
         }
@@ -335,8 +355,7 @@ impl Context<'_> {
     /// Reads `name:` before a block scalar of YAML, or before a value or a list on the next line.
     fn in_block(self) -> Option<Member> {
         let rest = after_key(self.after)?;
-        let key = self.before_key();
-        let (column, _) = yaml::indentation(quoted_end(key).unwrap_or(key));
+        let (column, _) = yaml::indentation(self.before_quoted_key());
         let value = match yaml::block(rest, column) {
             Some(rest) => (Value::Block(column), rest),
             None => (Value::Items(column), yaml::next_line(rest, self.column()?)?),
@@ -346,11 +365,21 @@ impl Context<'_> {
 
     /// Reads `name: ` before a value of YAML that has no quotes.
     fn in_plain(self) -> Option<Member> {
-        let [space @ (b' ' | b'+' | b'\t'), rest @ ..] = after_colon(self.after)? else {
-            return None;
+        let gap = self.after_colon()?;
+        let opener = self.opener();
+        let value = match yaml::indentation(self.before_quoted_key()).1 {
+            None | Some(b'\n') => Value::Line,
+            Some(b'?') if !self.after.starts_with(b":") => Value::Line,
+            Some(b'{' | b'[' | b',') => Value::Flow,
+            _ => opener.map(|_| Value::Line)?,
         };
-        let rest = &rest[rest.iter().position(|it| it != space)?..];
-        let value = self.plain_value()?;
+        let rest = match gap {
+            [b' ' | b'\r' | b'\n', ..] if value == Value::Flow => gap.trim_ascii_start(),
+            [space @ (b' ' | b'+' | b'\t'), rest @ ..] => {
+                &rest[rest.iter().position(|it| it != space)?..]
+            }
+            _ => yaml::folded(&self.text[..self.text.len() - gap.len()], gap)?,
+        };
         let is_block = matches!(rest, [b'|' | b'>', next, ..] if !next.is_ascii_alphabetic());
         let is_plain = match value {
             Value::Flow => yaml::starts_flow_scalar(rest),
@@ -361,15 +390,23 @@ impl Context<'_> {
         }
         let member =
             self.member(Notation::Other, |before| prefix_length(before) == 0, (value, rest))?;
-        Some(Member { column: self.column().filter(|_| value == Value::Line), ..member })
+        Some(Member { column: self.column().filter(|_| value == Value::Line), opener, ..member })
     }
 
-    /// Returns the syntax of a value without quotes, if a key of YAML may be in the place of the name.
-    fn plain_value(self) -> Option<Value> {
-        match yaml::indentation(self.before_quoted_key()) {
-            (_, None | Some(b'\n')) => Some(Value::Line),
-            (_, Some(b'{' | b'[' | b',')) => Some(Value::Flow),
-            _ => None,
+    /// Returns the place of the byte before the whole name and its indentation, if an embedded text may begin there.
+    fn opener(self) -> Option<usize> {
+        let key = self.before_quoted_key();
+        let (column, last) = yaml::indentation(key);
+        Escape::opened_by(last?)?;
+        let start = self.text.len() - self.after.len() - self.name.len() - self.before.len();
+        Some(start + key.len() - column - 1)
+    }
+
+    /// Returns the bytes after the colon of a key of YAML. After `? name` it begins the next line.
+    fn after_colon(&self) -> Option<&[u8]> {
+        match self.before_quoted_key().ends_with(b"? ") && !self.after.starts_with(b":") {
+            true => skip_spaces(self.after).strip_prefix(b":"),
+            false => after_colon(self.after),
         }
     }
 
@@ -395,7 +432,7 @@ impl Context<'_> {
     }
 
     fn prefix_length(self) -> usize {
-        if self.rule == Rule::Ending { prefix_length(self.before) } else { 0 }
+        if self.rule.may_have_prefix() { prefix_length(self.before) } else { 0 }
     }
 
     /// Reads the start of a string or of a list of strings.
@@ -405,8 +442,9 @@ impl Context<'_> {
         is_start: impl Fn(&[u8]) -> bool,
         rest: &[u8],
     ) -> Option<Member> {
-        // GraphQL's block string has three quotes.
-        let rest = if rest.starts_with(b"\"\"\"") { &rest[2..] } else { rest };
+        if let Some(rest) = rest.strip_prefix(TRIPLE) {
+            return self.member(notation, is_start, (Value::Triple, rest));
+        }
         match rest.strip_prefix(b"[") {
             Some(list @ [b'+', ..]) if self.after.starts_with(b": ") => {
                 self.member(Notation::List, is_start, (Value::Flow, list))
@@ -423,7 +461,8 @@ impl Context<'_> {
         (value, rest): (Value, &[u8]),
     ) -> Option<Member> {
         let has_prefix = self.has_prefix(is_start)?;
-        Some(Member { notation, has_prefix, value, start: self.length - rest.len(), column: None })
+        let start = self.text.len() - rest.len();
+        Some(Member { notation, has_prefix, value, start, column: None, opener: None })
     }
 
     /// Returns whether the name ends a longer one, if `is_start` accepts the bytes before either.
@@ -439,10 +478,11 @@ pub(super) fn after_key(after: &[u8]) -> Option<&[u8]> {
     after_colon(after).map(yaml::trim_spaces)
 }
 
-/// Returns the place of the word `value`, if it is the next one in `after`.
+/// Returns the place of one of [`VALUE_KEYS`], if it is the next one in `after`.
 pub(super) fn paired_value(after: &[u8]) -> Option<Range<usize>> {
-    let start = gap_length(&after[..after.len().min(yaml::GAP_MAX)], |it| b"\"',+".contains(&it));
-    after[start..].starts_with(b"value").then_some(start..start + "value".len())
+    let start = gap_length(&after[..after.len().min(yaml::GAP_MAX)], |it| b"\"',+?".contains(&it));
+    let word = VALUE_KEYS.iter().find(|it| after[start..].starts_with(it.as_bytes()))?;
+    Some(start..start + word.len())
 }
 
 fn after_colon(after: &[u8]) -> Option<&[u8]> {
@@ -483,15 +523,15 @@ pub(super) fn has_parameter(bytes: &[u8], start: &str) -> bool {
 
 /// Returns the place of the password in a URL whose authority begins at `start` (RFC 3986 section 3.2).
 pub(super) fn url_password(bytes: &[u8], start: usize, may_be_cut: bool) -> Option<Range<usize>> {
-    let ends = |it: &u8| it.is_ascii_whitespace() || matches!(it, b'/' | b'"' | b'<' | b'>');
-    let authority = bytes[start..].split(ends).next()?;
+    let authority = authority(bytes, start);
     let is_cut = may_be_cut && start + authority.len() == bytes.len();
     let user = &authority[..memchr(b':', authority)?];
     let rest = &authority[user.len() + 1..];
     // A password may have an unescaped `@`, but a host has none of these separators.
     let first = memchr(b'@', rest).unwrap_or(rest.len());
     let host = rest[first..].split(|it| b",;&|:?".contains(it)).next()?;
-    let is_open = is_cut && first + host.len() == rest.len();
+    let is_open =
+        is_cut && first + host.len() == rest.len() && (first < rest.len() || !is_host(user, rest));
     let length = if is_open { rest.len() } else { first + memrchr(b'@', host)? };
     // In `http://shop:80,ann@example.com` and `http://shop?to=a:b@c` the host has ended.
     let port = rest.iter().take_while(|it| it.is_ascii_digit()).count();
@@ -499,6 +539,24 @@ pub(super) fn url_password(bytes: &[u8], start: usize, may_be_cut: bool) -> Opti
         (2..=5).contains(&port) && rest.get(port).is_some_and(|it| b",;&|')?#+\\".contains(it));
     let start = start + user.len() + 1;
     (!has_port && is_user(user)).then_some(start..start + length)
+}
+
+/// Returns the first escape in that authority, if one may stand for the punctuation of a password.
+pub(super) fn url_escape(bytes: &[u8], start: usize) -> Option<Escape> {
+    let authority = authority(bytes, start);
+    let escape = Escape::first(authority, authority.len())?;
+    AT_SIGNS.iter().any(|it| memmem::find(authority, it.as_bytes()).is_some()).then_some(escape)
+}
+
+fn authority(bytes: &[u8], start: usize) -> &[u8] {
+    let ends = |it: &u8| it.is_ascii_whitespace() || matches!(it, b'/' | b'"' | b'<' | b'>');
+    bytes[start..].split(ends).next().unwrap_or_default()
+}
+
+/// Returns whether an authority that is cut after `name:` and `rest` more likely has a port than a password.
+fn is_host(name: &[u8], rest: &[u8]) -> bool {
+    let is_domain = name.contains(&b'.') && !name.iter().any(|it| b"@%".contains(it));
+    name == b"localhost" || is_domain && rest.first().is_some_and(u8::is_ascii_digit)
 }
 
 /// Returns whether the text before a colon may be a URL's user, and is not a host with further fields.
@@ -555,12 +613,13 @@ fn skip_spaces(bytes: &[u8]) -> &[u8] {
 }
 
 /// Returns the length of the white space and of the bytes with `is_gap` at the start. The `data:` that begins
-/// each line of a server-sent event counts as white space.
+/// each line of a server-sent event counts as white space, and so do the tags of YAML's canonical form.
 fn gap_length(bytes: &[u8], is_gap: impl Fn(u8) -> bool) -> usize {
     let mut length = 0;
     loop {
         length += match &bytes[length..] {
             rest if rest.starts_with(EVENT_LINE) => EVENT_LINE.len(),
+            [b'!', b'!', b's', b't', b'r', ..] | [b'!', b'!', b's', b'e', b'q', ..] => 5,
             [first, ..] if first.is_ascii_whitespace() || is_gap(*first) => 1,
             _ => return length,
         };
@@ -576,9 +635,14 @@ fn strip_encoded(bytes: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
+/// The keys whose value belongs to the name before them, in Kubernetes, Gemini and CloudFormation.
+const VALUE_KEYS: [&str; 4] = ["value", "Value", "stringValue", "ParameterValue"];
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// Each spelling of `@` has one of these.
+const AT_SIGNS: [&str; 4] = ["@", "40", "64", "commat"];
 /// Bytes of a name's prefix.
 const PREFIX_MAX: usize = 64;
 /// Bytes of attributes or headers. WS-Security's `Password` may have a type and a namespace of about 115 each.
 const ATTRIBUTES_MAX: usize = 384;
+const TRIPLE: &[u8] = b"\"\"\"";
 const EVENT_LINE: &[u8] = b"\ndata:";

@@ -6,10 +6,16 @@ use proptest::test_runner::TestRunner;
 use super::names::NAMES;
 use super::*;
 
+mod events;
+mod notations;
+
 const LONG: &str = "SplxlOBeZQQYbYS6WxSbIA";
 
 fn with_mask(pieces: &[&[u8]]) -> String {
-    let mut scanner = Scanner::default();
+    masked_by(BodyScanner::default(), pieces)
+}
+
+fn masked_by(mut scanner: BodyScanner, pieces: &[&[u8]]) -> String {
     let mut text = Vec::new();
     for piece in pieces {
         let mut masked = piece.to_vec();
@@ -42,7 +48,7 @@ fn assert_masked(marked: &str) {
         let shown = with_mask(&[start, end]);
         for (at, (byte, expected)) in shown.bytes().zip(expected.bytes()).enumerate() {
             // Only the next piece shows whether the punctuation at a cut is a part of the value.
-            let is_undecided = (at..=at + r"\u000d\u000a-".len()).contains(&cut);
+            let is_undecided = (at..=at + r"\u0022\u0022\u0022".len()).contains(&cut);
             assert!(byte == expected || byte == b'*' && is_undecided, "{text}\n{shown}\n{cut}");
         }
     }
@@ -474,16 +480,26 @@ fn a_name_is_found_at_any_place_of_a_long_text() {
 #[test]
 fn the_places_are_within_the_piece_for_any_text() {
     let words = r#"pwd code token key device_code %de .eyJ \ \" \u0022 \u00 \n % %22 %25 %5C %3A%2F &quot; &amp; &#
-        ; & = : :// :\/ @ " ' [ ] , < > </ <![CDATA[ name= state= é 1234567890123456 pwd: | # + 3a 58; &#47; %2F"#;
-    let words =
-        Vec::from_iter(words.split_whitespace().chain([" ", "\r\n\r\n", "\n ", "\npwd: |\n "]));
+        ; & = : :// :\/ @ " ' [ ] , < > </ <![CDATA[ name= state= é 1234567890123456 pwd: | # + 3a 58; &#47; %2F
+        '' ? !!str - { } {" ", "text":" "index":1 eyJwd2QiOiJh %5F -----BEGIN PRIVATE KEY-----"#;
+    let words = Vec::from_iter(words.split_whitespace().chain([
+        " ",
+        "\0",
+        "\n\ndata: ",
+        "\r\n\r\n",
+        "\n ",
+        "\npwd: |\n ",
+    ]));
     let texts = (prop::collection::vec(select(words), 24), 1..64_usize);
     let mut runner = TestRunner::deterministic();
-    for _ in 0..5_000 {
+    for _ in 0..2_000 {
         let (words, length) = texts.new_tree(&mut runner).unwrap().current();
         let text = words.concat();
-        let shown = with_mask(&Vec::from_iter(text.as_bytes().chunks(length)));
-        assert!(text.contains('é') || shown.len() == text.len(), "{text}");
+        let pieces = Vec::from_iter(text.as_bytes().chunks(length));
+        for kind in ["", "text/event-stream", "application/x-ndjson"] {
+            let shown = masked_by(BodyScanner::for_response(false, kind.as_bytes()), &pieces);
+            assert!(text.contains('é') || shown.len() == text.len(), "{text}");
+        }
     }
 }
 

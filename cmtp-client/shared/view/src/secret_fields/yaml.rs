@@ -12,10 +12,11 @@ pub(super) fn starts_scalar(rest: &[u8]) -> bool {
 /// Like [`starts_scalar`], within braces or brackets. There an escape may stand for a quote or for white space.
 pub(super) fn starts_flow_scalar(rest: &[u8]) -> bool {
     match skip_backslashes(rest) {
-        [] | [b'"', ..] | [b'&', b'#' | b'a' | b'q', ..] | [b'%', b'2' | b'5', ..] => false,
-        [b'u'] | [b'u', b'0', ..] | [b'n' | b'r' | b't', b' ' | b'+' | b'\\' | b'%' | b'&', ..] => {
-            rest[0] != b'\\'
-        }
+        [] | [b'"' | b'\'', ..] | [b'&', b'#' | b'a' | b'q', ..] | [b'%', b'2' | b'5', ..] => false,
+        [b'u']
+        | [b'u', b'0']
+        | [b'u', b'0', b'0', ..]
+        | [b'n' | b'r' | b't', b' ' | b'+' | b'\\' | b'%' | b'&', ..] => rest[0] != b'\\',
         _ => starts_scalar(rest) && !b",]}&%".contains(&rest[0]),
     }
 }
@@ -79,6 +80,10 @@ pub(super) fn next_line(rest: &[u8], column: usize) -> Option<&[u8]> {
             [b'-', space @ (b' ' | b'+'), item @ ..] => {
                 return (spaces >= column && !is_key(item, *space)).then_some(item);
             }
+            [b'-', b'\n', item @ ..] => {
+                let item = trim_spaces(item);
+                return (spaces >= column && !is_key(item, b' ')).then_some(item);
+            }
             _ => {
                 let space = lines[lines.len() - text.len() - 1];
                 let is_scalar = !is_key(text, space) && !b"${[<".contains(text.first()?);
@@ -92,6 +97,23 @@ pub(super) fn next_line(rest: &[u8], column: usize) -> Option<&[u8]> {
 /// Returns the next line that has text, if `rest` begins with a line break and that text is beyond `column`.
 pub(super) fn indented(rest: &[u8], column: usize) -> Option<&[u8]> {
     next_text(rest).filter(|it| it.0 > column).map(|it| it.1)
+}
+
+/// Returns the next line, if it continues the one that ends between `before` and `rest`.
+///
+/// YAML folds the long lines of a string at a space, in single quotes or after `>`, and indents all lines alike.
+pub(super) fn folded<'a>(before: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
+    let rest = trim_spaces(rest);
+    let line = rest.strip_prefix(b"\n").or_else(|| rest.strip_prefix(b"\r\n"))?;
+    let space = *line.first().filter(|it| is_space(**it))?;
+    let text = trim_spaces(line);
+    let word = text.iter().take(WIDTH).take_while(|it| **it != space && **it != b'\n').count();
+    let is_full =
+        before.iter().rev().take(WIDTH).take_while(|it| **it != b'\n').count() + word >= WIDTH;
+    let is_structure = matches!(text, [] | [b'\r' | b'\n', ..] | [b'-' | b'#', b' ' | b'+', ..]);
+    // A piece may end within the word.
+    let is_full = is_full || word == text.len() && before.ends_with(b":");
+    (is_full && !is_structure && !is_key(text, space)).then_some(text)
 }
 
 /// Returns the column and the start of the next text, if `rest` begins with a line break.
@@ -138,8 +160,10 @@ fn is_key(line: &[u8], space: u8) -> bool {
         |it: &&u8| it.is_ascii_alphanumeric() || !it.is_ascii() || b"_-./\"' +".contains(it);
     let length = line.iter().take(GAP_MAX).take_while(is_in_key).count();
     let quote = line.first().filter(|it| b"\"'".contains(it));
-    let is_open = line[..length].iter().filter(|it| Some(*it) == quote).count() % 2 == 1;
-    !is_open
+    let quotes = line[..length].iter().filter(|it| Some(*it) == quote).count();
+    let is_open = quotes % if line.starts_with(b"''") { 4 } else { 2 } != 0;
+    length > 0
+        && !is_open
         && matches!(line[length..], [b':', next, ..] if next.is_ascii_whitespace() || next == space)
 }
 
@@ -151,5 +175,7 @@ fn line_length(bytes: &[u8]) -> Option<usize> {
 
 /// The values of JSON that have no quotes, and the types of strings in source code.
 const KEYWORDS: [&str; 7] = ["null", "true", "false", "None", "str", "string", "String"];
+/// Bytes of a line and the next word, from which the libraries for YAML fold it.
+const WIDTH: usize = 78;
 /// Bytes of comments or white space between a key and its value. The limit keeps the search linear.
 pub(super) const GAP_MAX: usize = 256;
