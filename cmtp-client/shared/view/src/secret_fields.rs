@@ -10,6 +10,8 @@ mod names;
 mod notation;
 mod pem;
 mod scheme;
+mod start;
+mod url;
 mod utf16;
 mod yaml;
 
@@ -24,8 +26,10 @@ pub(crate) use crate::secret_fields::body::BodyScanner;
 use crate::secret_fields::escape::{Escape, starts_doubled, string_ends};
 use crate::secret_fields::names::{Hints, Name, Rule};
 use crate::secret_fields::notation::{
-    Member, Notation, Value, after_key, has_parameter, paired_value, url_escape, url_password,
+    Member, Notation, Value, after_key, has_parameter, paired_value,
 };
+use crate::secret_fields::start::{starts_form, starts_json};
+use crate::secret_fields::url::read_url;
 
 /// A search through the pieces of one text, in time that is linear in their size.
 #[derive(Clone, Debug, Default)]
@@ -472,21 +476,6 @@ impl<'a> Text<'a> {
     }
 }
 
-/// Notes the password of the URL whose scheme ends at `colon`, or returns the layer that may hide it.
-fn read_url(text: &Text<'_>, colon: usize, note: &mut dyn FnMut(Range<usize>)) -> Option<Escape> {
-    match &text.bytes[colon..] {
-        [b':', b'/', b'/', ..] => {
-            let password = url_password(text.bytes, colon + 3, text.may_be_cut);
-            let escape = password.is_none().then(|| url_escape(text.bytes, colon + 3));
-            password.into_iter().for_each(note);
-            escape?
-        }
-        // In `\\\&#47;` the backslashes belong to inner layers.
-        [b':', slashes @ ..] => Escape::starting(skip_backslashes(slashes)).or(Some(Escape::Json)),
-        _ => Escape::before(text.bytes, colon),
-    }
-}
-
 /// Returns whether a doubled quote precedes the word that `before` ends with.
 fn is_after_doubled(before: &[u8]) -> bool {
     let word = before
@@ -558,29 +547,6 @@ fn is_random(bytes: &[u8], member: &Member, may_be_cut: bool) -> bool {
     let rest = &bytes[member.start..];
     let end = rest.iter().position(|it| !it.is_ascii_alphanumeric() && !b"-_+/".contains(it));
     !begun.starts_with(b"eyJ") || end.map_or(may_be_cut, |end| rest[end] == b'.')
-}
-
-/// Returns whether a text begins like a form, unless it is too short to tell. Its content type would not tell,
-/// because curl labels JSON as a form too.
-fn starts_form(bytes: &[u8]) -> Option<bool> {
-    let mut start = bytes.iter().copied().take(TAIL_MIN);
-    match start.find(|it| !it.is_ascii_alphanumeric() && !b"-._%+[]".contains(it)) {
-        Some(end) => Some(matches!(end, b'=' | b'&') && !starts_log(bytes)),
-        None => (bytes.len() >= TAIL_MIN).then_some(false),
-    }
-}
-
-/// Returns whether a text begins with an object or a list of JSON that has a string.
-fn starts_json(bytes: &[u8]) -> bool {
-    let mut start = bytes.iter().take(SHORT_MAX);
-    matches!(bytes, [b'{' | b'[', ..])
-        && start.find(|it| !matches!(it, b'{' | b'[') && !it.is_ascii_whitespace()) == Some(&b'"')
-}
-
-/// Returns whether a space separates the first pairs of a text, as in `time=1 level=info`.
-fn starts_log(bytes: &[u8]) -> bool {
-    let first = bytes.iter().take(TAIL_MIN).take_while(|it| !matches!(it, b'&' | b'\n'));
-    first.skip_while(|it| **it != b' ').any(|it| *it == b'=')
 }
 
 fn tail_start(bytes: &[u8], echoes: &[Vec<u8>]) -> usize {
