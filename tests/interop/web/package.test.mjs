@@ -12,7 +12,7 @@ const TOOLS = join(process.env.CARGO_TARGET_DIR, "web-tools/node_modules/.bin");
 
 test("a page has the API of Node.js", async t => {
   const shop = await Shop.open(t), user = await customer(t), did = await user.did();
-  shop.permit(did, ["0xS:0x001", "0xS:echo", "0xE:jobs", "0xR:**"]);
+  shop.permit(did, ["0xS:0x001", "0xS:echo", "0xE:jobs", "0xR:register", "0xR:list", "0xR:xn--bcher-kva.mcom"]);
 
   await t.test("every kind of data arrives, and bytes convert to text", async () => {
     assert.deepEqual(await user.script(shop, async (cmtp, node) => {
@@ -35,7 +35,8 @@ test("a page has the API of Node.js", async t => {
       });
     });
     assert.deepEqual([proof.name, ...proven], ["hi.cmtp", '["a",1]', true]);
-    assert.match(shop.verify(proof, did), /signed by caller/);
+    writeFileSync(shop.path("hi.cmtp"), proof);
+    assert.match(shop.run("cmtp", "verify", "hi.cmtp", "--pin", shop.did), /signed by caller/);
   });
 
   await t.test("batches, groups and names work", async () => {
@@ -72,7 +73,7 @@ test("a page has the API of Node.js", async t => {
       [() => node.contracts.list(), "contracts are not available in a browser"],
       [() => cmtp.connect(url, { home: "x" }), "home and persona are not available"],
       [() => cmtp.connect(url, { persona: "x" }), "home and persona are not available"],
-      [() => cmtp.connect(url, { token: "@file" }), "token: "],
+      [() => cmtp.connect(url, { token: "@file" }), "can't be a path"],
       [() => cmtp.connect("https://localhost:8443"), "cmtp://DID@HOST"],
       [() => cmtp.connect({ login: true }), "cmtp://DID@HOST"],
       [() => cmtp.verify("hi.cmtp", { node: node.did }), "can't be a path"],

@@ -20,6 +20,7 @@ export async function prepare({ url, home, persona, token, login }) {
   if (home !== undefined || persona !== undefined) {
     throw new UsageError("the options home and persona are not available in a browser, which has one key for each origin");
   }
+  if (token?.startsWith("@")) throw new UsageError("token can't be a path in a browser; pass the token itself");
   if (url === undefined || /^\s*https?:/i.test(url)) throw new UsageError("a page needs the node's URL as cmtp://DID@HOST[:PORT]");
   const [key] = await Promise.all([loadKey(), load()]);
   return () => {
