@@ -47,7 +47,10 @@ class Services:
         scene.addCleanup(server.kill)
         until("NATS listens", lambda: socket.create_connection(("127.0.0.1", port)).close() or True)
         loop = asyncio.new_event_loop()
-        threading.Thread(target=loop.run_forever, daemon=True).start()
+        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        thread.start()
+        scene.addCleanup(loop.close)
+        scene.addCleanup(thread.join)
         scene.addCleanup(loop.call_soon_threadsafe, loop.stop)
         client = asyncio.run_coroutine_threadsafe(self.serve_nats(), loop).result()
         scene.addCleanup(lambda: asyncio.run_coroutine_threadsafe(client.close(), loop).result())
@@ -133,7 +136,7 @@ class UdpBalancer:
                 for key, _ in selector.select(0.2):
                     # A node that is gone causes errors, which its callers never see.
                     with contextlib.suppress(OSError):
-                        datagram, source = key.fileobj.recvfrom(65536)
+                        datagram, source = key.fileobj.recvfrom(65536, socket.MSG_DONTWAIT)
                         if key.data:
                             self.front.sendto(datagram, key.data)
                             continue

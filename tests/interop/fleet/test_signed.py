@@ -53,7 +53,7 @@ class Signed(Fleet):
         super().setUp()
         self.services = Services(self)
         self.environment["CMTP_TRANSPORT"] = self.TRANSPORT
-        self.enterContext(unittest.mock.patch.dict(os.environ, self.environment, clear=True))
+        self.enterContext(unittest.mock.patch.dict(os.environ, self.environment, clear=True, CARGO_TARGET_DIR=os.environ["CARGO_TARGET_DIR"]))
         self.cmtp("id", "new", "--no-passphrase")
         self.caller = json.loads(self.cmtp("id", "show", "--json").stdout)["did"]
         (self.folder / "policies").mkdir()
@@ -92,7 +92,7 @@ class Signed(Fleet):
     def assert_verifies(self, proofs):
         files = []
         for number, proof in enumerate(proofs):
-            cmtp.verify(proof, node=self.pin, by=self.caller)
+            cmtp.verify(proof, node=self.pin)
             files.append(self.folder / f"{number}.cmtp")
             files[-1].write_bytes(proof)
         for some in itertools.islice(files, 0, None, len(files) // 20 + 1):
@@ -183,7 +183,7 @@ class Failures:
     def test_no_write_fails_while_each_node_restarts(self):
         # [FLT-27] [QUI-31]
         nodes = self.start(3)
-        client, post, done, is_over = self.connect(), self.door("--for", "orders"), [], False
+        client, post, done, is_over = self.connect(), self.door("--for", "orders", "--write", "orders/**"), [], False
         until("the door listens", lambda: post("/create", "first"))
 
         def write(name, send):
@@ -282,7 +282,7 @@ class Commands(Signed):
         self.cmtp("login", self.fleet_url, "--yes")
         self.assertEqual(statuses(), [200] * 3)
         self.assertIn("is a node of the fleet", self.fleet("block", nodes[0].did, code=1).stderr)
-        [name] = [json.loads(it)["name"] for it in self.cmtp("id", "list", "--json").stdout.splitlines()]
+        name = json.loads(self.cmtp("id", "show", "--json").stdout)["name"]
         self.assertIn("cmtpd fleet block", self.cmtp("id", "revoke", name, "--at", self.fleet_url, code=1).stderr)
 
     def test_services_with_data_of_their_own_respond_with_501(self):
@@ -347,7 +347,7 @@ class Commands(Signed):
         self.start(2)
         script = block("guides/scaling.md", "cmtp login").replace("api.example.com", self.address)
         variables = {**self.environment, "FLEET": self.pin, "PATH": f"{BIN}:{os.environ['PATH']}"}
-        self.assertIn("signed by caller", subprocess.check_output(["bash", "-ec", script], cwd=self.folder, env=variables, text=True))
+        self.assertIn("signed by caller", subprocess.check_output(["bash", "-ec", script], cwd=self.folder, env=variables, text=True, stderr=subprocess.STDOUT))
 
     def test_the_first_call_pins_the_fleet(self):
         # [FLT-25]
@@ -371,8 +371,8 @@ class Commands(Signed):
         self.call("shop/create", "--data", "receipt", "--receipt", "proof")
         self.restart(*nodes)
         self.audit("--receipt", self.folder / "0.cmtp", "--receipt", self.folder / "1.cmtp")
-        for number in range(2):
-            replay = self.cmtp("audit", "replay", self.folder / f"{number}.cmtp", "--pin", self.pin, "--archive", self.url, "--keys", self.keys_url)
+        for number, node in enumerate(nodes):
+            replay = self.cmtp("audit", "replay", self.folder / f"{number}.cmtp", "--pin", self.pin, "--archive", node.data)
             self.assertIn("with 1 of 1 inner call", replay.stdout)
         self.assertEqual(self.texts("private"), 4)
         self.fleet("erase", "--caller", self.caller, "--target", "0xSW:shop:**", "--yes")
