@@ -138,7 +138,7 @@ fn withhold_fields(layer: &mut Layer, stays: fn(&Field) -> bool) {
 
 /// These headers repeat the `ETag` of an earlier response, which is often a hash of its body.
 fn has_no_entity_tag(field: &Field) -> bool {
-    !matches!(header_name(field), Some("if-match" | "if-none-match" | "if-range"))
+    !matches!(header_name(field), Some("if" | "if-match" | "if-none-match" | "if-range"))
 }
 
 pub(super) fn is_no_secret_header(field: &Field) -> bool {

@@ -126,7 +126,7 @@ fn a_listed_response_is_withheld_in_each_segment() {
     // [WHD-3]
     let public = Public::withholding("");
     let large = [CARD.as_bytes(), &pattern(3 << 20), CARD.as_bytes()].concat();
-    let tags = ["if-match", "if-none-match", "if-range"].map(|name| (name, CARD));
+    let tags = ["if", "if-match", "if-none-match", "if-range"].map(|name| (name, CARD));
     let call = public.call("GET /statements/7?month=may").headers(&tags);
     let response = public.scene.exchange(&public.door, call, |it| it.respond(200, &[], &large));
     assert!(response.body == large);
