@@ -21,7 +21,7 @@ from door import Servers, run
 from lossy_link import NEAR, LossyLink
 
 TRANSPORTS = {"udp": "UDP", "tcp": "Tunnel"}
-ECHO, ORDER = "0xS:echo", "0xS:shop:orders"
+ECHO, ORDER = "0xS:echo", "0xSW:shop:orders"
 LOOPBACK = {
     "256 B, 64 in flight": (ECHO, "--in-flight 64"),
     "256 B, one at a time": (ECHO, "--in-flight 1"),
@@ -106,7 +106,8 @@ def on_lossy_link(node: Node, seconds: int) -> list[str]:
         }
         reports = {key: future.result() for key, future in running.items()}
     missed = []
-    print(f"\nA round trip of 50 ms for {seconds} s; {link.dropped:,} of {link.packets:,} packets were dropped.\n")
+    control = Path("/proc/sys/net/ipv4/tcp_congestion_control").read_text().strip()
+    print(f"\nA round trip of 50 ms for {seconds} s; {link.dropped:,} of {link.packets:,} packets were dropped. TCP uses {control}.\n")
     print("| Load | Transport | Calls | p50 / p99 (ms) | Errors | Lost connections |\n|---|---|--:|--:|--:|--:|")
     for (name, transport), report in reports.items():
         errors, latency = sum(report["errors"].values()), f"{report['p50_us'] / 1000:,.0f} / {report['p99_us'] / 1000:,.0f}"

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import sys
 from contextlib import ExitStack
@@ -10,10 +9,11 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
+import httpx
 import pytest
 from blocks import fenced
 from servers import ADDRESSES, DOMAIN, SQUID, SQUID_PASSWORD, SQUID_WITH_LOGIN, TOOLS
-from world import BIN, ROOT, until
+from world import BIN, PATIENCE, ROOT, until
 
 VENV = Path(os.environ["CMTP_VENV"], "bin")
 TARGET, ORDER, ACCEPTED = "0xSW:shop:orders:create", '{"qty": 2}', {"qty": 2, "status": "accepted"}
@@ -37,7 +37,9 @@ class Buyer:
         self.variables = {"CMTP_HOME": str(folder / "home"), "SSL_CERT_FILE": str(servers.authority.root), "RUST_LOG": "warn"}
 
     def permit(self):
-        self.world.run("cmtpd", "policy", "allow", "shop", "--as", self.did, "--write", "--data", self.node.name)
+        # Only in the node's network can the command wait until the node has loaded the policy.
+        cmtpd = [shutil.which("ip"), "netns", "exec", "operator", BIN / "cmtpd"]
+        self.world.run(*cmtpd, "policy", "allow", "shop", "--as", self.did, "--write", "--data", self.node.name)
         return self
 
     def attempt(self, authority, **variables):
@@ -57,7 +59,9 @@ class Buyer:
         return called.stderr
 
     def check_proof(self):
-        verdict = self.world.run("cmtp", "verify", self.proof, "--pin", self.node.did, "--by", self.did, **self.variables)
+        expected = ["--pin", self.node.did, "--asked", TARGET, "--by", self.did]
+        (body := self.proof.with_name("order.json")).write_text(ORDER)
+        verdict = self.world.run("cmtp", "verify", self.proof, *expected, "--body", body, **self.variables)
         assert "authentic" in verdict and "signed by caller" in verdict, verdict
         self.proof.unlink()
 
@@ -196,7 +200,7 @@ def test_squid_with_a_password(squid_log, direct, buyer_at):
     buyer = buyer_at(direct).permit()
     for password in None, "wr0ng@home":
         error = buyer.fail(direct.host, **proxy(SQUID_WITH_LOGIN, password))
-        assert re.search("407|authenticat|password", error) and "wr0ng" not in error, error
+        assert "proxy authorization required" in error and "wr0ng" not in error, error
     start = squid_log.stat().st_size
     buyer.order(direct.host, **proxy(SQUID_WITH_LOGIN, SQUID_PASSWORD))
     until(lambda: f"CONNECT {direct.host}:443 ada" in squid_log.read_text()[start:])
@@ -218,9 +222,10 @@ def test_the_libraries_and_the_door_use_squid(world, squid_log, direct, buyer_at
     world.run(shutil.which("node"), tmp_path / "order.mjs", **variables)
     buyer.check_proof()
 
-    door = world.start("cmtp", "door", url, "--for", "shop", "--listen", "127.0.0.1:0", **variables)
+    door = world.start("cmtp", "door", url, "--for", "shop", "--write", "0xS:shop:**", "--listen", "127.0.0.1:0", **variables)
     local = door.says(r"(http://127\.0\.0\.1:\d+)\D")[1]
-    assert json.loads(world.run(shutil.which("curl"), "-sSf", f"{local}/orders/create", "-d", ORDER)) == ACCEPTED
+    order = httpx.post(f"{local}/orders/create", content=ORDER, trust_env=False, timeout=PATIENCE)
+    assert order.json() == ACCEPTED
     door.drain()
     assert buyer.count_orders() == 3
 

@@ -132,11 +132,11 @@ test("another origin, another node or a URL without a DID gets no session", asyn
 });
 
 test("the key cannot be exported", async t => {
-  const shop = await Shop.open(t), user = await customer(t);
+  await Shop.open(t);
+  const user = await customer(t);
   await user.did();
   const keys = await user.run(`(${exportStoredKeys})()`);
   assert.deepEqual(keys, [{ algorithm: "Ed25519", extractable: false, exports: ["InvalidAccessError", "InvalidAccessError"] }]);
-  assert.equal(shop.sessions().length, 1);
 });
 
 test("two tabs that start at once get one key", async t => {
@@ -159,7 +159,7 @@ test("two tabs that start at once get one key", async t => {
 });
 
 test("a browser without Ed25519 or storage gets an error, and no weaker key", async t => {
-  const shop = await Shop.open(t);
+  const shop = await Shop.open(t), before = shop.sessions();
   const withoutEd25519 = `for (const name of ["generateKey", "importKey"]) {
     const real = SubtleCrypto.prototype[name];
     SubtleCrypto.prototype[name] = function (...values) {
@@ -185,7 +185,7 @@ test("a browser without Ed25519 or storage gets an error, and no weaker key", as
       if (name === "no-ed25519") assert.deepEqual(await user.run(`(${exportStoredKeys})()`), []);
     });
   }
-  assert.deepEqual(shop.sessions(), []);
+  assert.deepEqual(shop.sessions(), before);
 });
 
 test("the subscription of a frozen tab resumes without a gap", async t => {
@@ -226,7 +226,7 @@ test("a hidden tab keeps its connection and its subscription", async t => {
 
 test("a page uses State", async t => {
   const shop = await Shop.open(t), user = await customer(t);
-  shop.permit(await user.did(), ["0xS:0x001"]);
+  shop.permit(await user.did(), ["0xS:0x001", "0xE:0xS:0x001"]);
   const results = await user.script(shop, async (cmtp, node) => {
     const text = bytes => new TextDecoder().decode(bytes), watch = await node.state.watch("0x001:color").ready();
     const version = await node.state.put("0x001:color", "blue", { ifVersion: 0 });

@@ -12,7 +12,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 
-import { visit } from "../../tests/page/user.mjs";
+import { assertHas, visit } from "../../tests/page/user.mjs";
 
 export const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 export const ORIGIN = "http://localhost:8000";
@@ -114,7 +114,9 @@ export class Shop {
   // Returns what `cmtp verify` says about a proof of this caller.
   verify(proof, caller) {
     writeFileSync(this.path("order.cmtp"), proof);
-    return this.run("cmtp", "verify", "order.cmtp", "--pin", this.did, "--by", caller);
+    const verify = ["cmtp", "verify", "order.cmtp", "--pin", this.did];
+    assertHas(this.run(...verify, "--json"), caller);
+    return this.run(...verify);
   }
 
   countOrders() {
