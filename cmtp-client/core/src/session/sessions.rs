@@ -417,7 +417,7 @@ mod tests {
             let token = Token::new(&format!("a.{claims}.c")).unwrap();
             let scope = ScopeTexts { read: vec!["0xS:**".to_owned()], write: Vec::new() };
             let again = Some(Again { scope: Some(scope) });
-            Session { token, grant: GrantName([7; 16]), ends: 9, renew_at: 8, again }
+            Session { token, grant: GrantName([7; 16]), ends: 9, renew_at: 8, again, fleet: None }
         };
         let other = Sessions::in_home(&home, persona(9));
         for sessions in [Sessions::default(), Sessions::in_home(&home, persona(1))] {
@@ -433,8 +433,8 @@ mod tests {
             sessions.forget(&nodes[0]).unwrap();
             assert_eq!(sessions.all().unwrap(), [(nodes[1], session(&nodes[1]))]);
         }
-        let path = storage::list(home.file(DIRECTORY)).unwrap().next().unwrap().unwrap().path();
-        fs::write(&path, "{}").unwrap();
+        let path = storage::list(&home.file(DIRECTORY)).unwrap().remove(0);
+        storage::write(&path, "{}").unwrap();
         let error = Sessions::in_home(&home, persona(1)).find(&nodes[1]).unwrap_err();
         assert!(error.to_string().contains("log in again"), "{error}");
     }
