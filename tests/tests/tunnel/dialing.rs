@@ -288,7 +288,10 @@ fn an_error_names_each_cause_but_no_password() {
     let at = &proxy.server.address;
     let table = [
         (proxy.url(), vec!["HTTP status 404", "`cmtpd serve --tunnel`"]),
-        (proxy.url().replace("ann", "bob"), vec![at.as_str(), "authentication required"]),
+        (
+            proxy.url().replace("ann", "bob"),
+            vec![at.as_str(), "authorization required", "password in HTTPS_PROXY"],
+        ),
         (proxy.url().replace(at, &nobody), vec![nobody.as_str(), "refused"]),
         (proxy.url().replace("http", "socks5"), vec!["HTTPS_PROXY is not"]),
         (proxy.url().replace("http", "https"), vec!["starts with http://"]),

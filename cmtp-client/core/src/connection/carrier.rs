@@ -59,7 +59,10 @@ impl Carrier {
 async fn connect(listener: &Listener<'_>) -> Result<TcpStream, TunnelFault> {
     let stream = match proxy_for(listener)? {
         // [TUN-23] A client that uses a proxy MUST send `CONNECT`, and leave the lookup to the proxy.
-        Some(proxy) => proxy.connect(listener.host, listener.socket.port(), TIMEOUT).await?,
+        Some(proxy) => proxy
+            .connect(listener.host, listener.socket.port(), TIMEOUT)
+            .await
+            .map_err(TunnelFault::Proxy)?,
         // The proxy's variables have changed since the lookup was left to it.
         None if listener.socket.ip() == UNRESOLVED => return Err(TunnelFault::Closed),
         None => TcpStream::connect(listener.socket).await?,

@@ -131,7 +131,12 @@ pub enum ConnectError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TunnelFault {
-    /// The connection to the listener or to the proxy failed.
+    /// The proxy is unreachable, or did not connect to the listener.
+    #[error(
+        "{0}; check the address, user and password in HTTPS_PROXY, or add the host to NO_PROXY"
+    )]
+    Proxy(io::Error),
+    /// The connection to the listener failed.
     #[error("{0}; {CHECK_LISTENER}")]
     Io(#[from] io::Error),
     /// The listener did not accept the upgrade, and sent this HTTP status.
