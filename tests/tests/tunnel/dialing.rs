@@ -215,8 +215,9 @@ fn a_large_body_passes_both_ways() {
     let body =
         Vec::from_iter((0..1_000_000_u32).flat_map(|it| (it % 251).to_le_bytes()).step_by(2));
     fs::write(home.file("body"), &body).unwrap();
+    let token = node.grant(&home.did, &["--read", "0xS:echo"]);
     let mut call = home.command();
-    call.args(["call", &node.url("0xS:echo"), "--login", "--data"]).env(TRANSPORT, "tcp");
+    call.args(["call", &node.url("0xS:echo"), "--token", &token, "--data"]).env(TRANSPORT, "tcp");
     call.arg(format!("@{}", home.file("body").display()));
     assert!(call.output().unwrap().succeeded().stdout == body);
 }
@@ -363,7 +364,7 @@ fn a_write_in_a_cut_tunnel_is_sent_again_and_runs_once() {
     let home = Home::new();
     let token = node.grant(&home.did, &["--write", "0xS:shop:**"]);
     let mut write = call(&home, &format!("{}@{}", node.did, forward.address), "0xSW:shop:orders");
-    write.args(["--token", &token, "--header", &format!("{HOLD}: 1")]);
+    write.args(["--token", &token, "--retry", "2m", "--header", &format!("{HOLD}: 1")]);
     let running = write.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let held = upstream.held();
     let before = forward.connections();

@@ -40,7 +40,7 @@ impl Carrier {
         if listener.needs_certificate {
             return Err(match cause {
                 Some(cause) => TunnelFault::Certificate(cause.clone()),
-                None => error.into(),
+                None => TunnelFault::NoTls(error),
             });
         }
         // [TUN-22] A client that knows the root key MAY accept plain HTTP. Such a listener may just close on TLS.

@@ -151,6 +151,11 @@ pub enum TunnelFault {
          cmtp://DID@HOST"
     )]
     Certificate(rustls::Error),
+    /// The node is not pinned, and its listener closed the connection in the TLS handshake.
+    #[error(
+        "TLS failed: {0}; a listener without TLS needs the node's DID in the URL, as in cmtp://DID@HOST"
+    )]
+    NoTls(io::Error),
     /// The tunnel closed during the handshake.
     #[error("it closed during the handshake")]
     Closed,
