@@ -17,7 +17,6 @@ import threading
 from pathlib import Path
 
 import nats
-
 from scene import BIN, Api, send
 from storage import free_port, until
 

@@ -5,7 +5,16 @@ import tomllib
 import unittest
 
 from control_plane import run
-from release import CHART, CLUSTER, FLEET, INGRESS, SIGNED_CALLS, VALUES, value_options, without_tls
+from release import (
+    CHART,
+    CLUSTER,
+    FLEET,
+    INGRESS,
+    SIGNED_CALLS,
+    VALUES,
+    value_options,
+    without_tls,
+)
 
 
 def render(*values):
