@@ -26,7 +26,5 @@ UNTESTED = [
     ("guides/rust-client.md", "Client::from_home", "It has no main function. The page runs the example `call`, which is like it."),
     ("guides/tunnel.md", "--acme", "It needs Let's Encrypt."),
     ("guides/tunnel.md", "HTTPS_PROXY=", "It needs a proxy. The suite tunnel-proxies makes this call through Squid."),
-    ("guides/tunnel.md", "port-forward", "It needs a kubelet. The suite tunnel-proxies forwards a port with HAProxy."),
-    ("guides/tunnel.md", "@127.0.0.1:8443", "It needs the forwarded port."),
     ("operations/nats.md", "nats stream edit", "The tests do not install the NATS command line."),
 ]
