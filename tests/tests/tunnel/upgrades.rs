@@ -93,8 +93,8 @@ async fn the_console_and_a_shared_door_have_no_tunnel() {
     let api = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"\n";
     let node = Node::start_with_tunnel(&format!("console = \"{console}\"\n{api}"));
     let state = DoorState::new("shop");
-    let listen = format!("127.0.0.1:{}", reserve_port());
-    let _door = state.start_process(&node, &["--plain", "--listen", &listen]);
+    let door = state.start_process(&node, &["--plain"]);
+    let listen = format!("127.0.0.1:{}", door.port());
     for (address, status) in [(&node.address, 101), (&console, 404), (&listen, 404)] {
         assert_eq!(Upgrade::request(address, &[]).await.status, status, "{address}");
     }
