@@ -89,7 +89,7 @@ async fn each_message_is_signed_once_over_a_login_and_retries() {
     let used = [uses::SESSION_ANSWER, uses::SESSION_CONSENT, uses::AUTH].map(|it| key.count(it));
     assert_eq!(used, [1, 1, 1]);
 
-    channel.close().await;
+    channel.connect().await.unwrap().close();
     node.kill();
     node.restart();
     // All of them wait for the one AUTH of the new connection.
