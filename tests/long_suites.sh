@@ -40,8 +40,8 @@ https_proxies() {
 long_suite tcp "the default tests of the client, the door, the libraries and clusters, with every call in a tunnel"
 tcp() {
     local modules='e2e|state|names|batch|watch|events|groups|cli|identity|service_accounts|session|teams|door|proofs|sdk|drain|cluster::clients'
-    # These tests put a relay or a network for UDP before the node.
-    local udp='^cli::links::|a_door_leaves_a_silent_address|a_waiting_subscriber_moves|a_pause_of_all_addresses'
+    # These tests put a relay or a network for UDP before the node, or call a follower, which relays only UDP.
+    local udp='^cli::links::|a_door_leaves_a_silent_address|a_waiting_subscriber_moves|a_pause_of_all_addresses|clients_ride_out'
     tests/install nextest python javascript parity system
     cargo build --profile test --workspace --locked --lib --bins --test all
     CMTP_TRANSPORT=tcp cargo nextest run --cargo-profile test --workspace --test all --locked \

@@ -202,7 +202,10 @@ const fn status_hint(status: u16) -> &'static str {
     match status {
         404 => "the node needs `cmtpd serve --tunnel`, or `tunnel = true` under [https]",
         429 => "this address has too many connections, or has sent many invalid tokens",
-        502..=504 => "the node is stopping, full or down, or is not its cluster's leader",
+        502..=504 => {
+            "the node is stopping, full or down. In a cluster only the leader accepts tunnels: list \
+             all members in the URL, and check that a majority is running"
+        }
         _ => "check that the node runs with --tunnel, and that each proxy passes WebSockets",
     }
 }
