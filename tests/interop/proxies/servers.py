@@ -15,7 +15,7 @@ SQUID_WITH_LOGIN = "10.0.1.1", 3129
 SQUID_PASSWORD = "s3cret@home"
 DOMAIN = "shop.test"
 # Only Squid knows these names. Each also has the prefix `open-`, for an API that checks no credentials.
-ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "outside"], 10)}
+ADDRESSES = {name: f"10.0.2.{number}" for number, name in enumerate(["api", "nginx", "haproxy", "varnish", "shared", "outside", "direct", "front"], 10)}
 FRONTS = ["nginx", "haproxy", "varnish"]
 BACKEND = "127.0.0.1:8080"
 

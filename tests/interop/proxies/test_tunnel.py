@@ -81,7 +81,7 @@ def bus(servers):
 @pytest.fixture(scope="session")
 def direct(servers, bus):
     """A node that ends TLS itself. Its UDP port is open too."""
-    address, host = ADDRESSES["api"], f"api.{DOMAIN}"
+    address, host = ADDRESSES["direct"], f"direct.{DOMAIN}"
     config = servers.write("direct.toml", f"""
         listen = "{address}:4433"
         bus = "{bus}"
@@ -98,7 +98,7 @@ def direct(servers, bus):
 @pytest.fixture(scope="session")
 def behind_nginx(servers, bus):
     """The node and the nginx of docs/guides/tunnel.md."""
-    address, host = f"{ADDRESSES['nginx']}:443", f"nginx.{DOMAIN}"
+    address, host = f"{ADDRESSES['front']}:443", f"front.{DOMAIN}"
     blocks = dict(fenced("guides/tunnel.md"))
     for old, new in {
         "shop.example.com": host,
