@@ -1,3 +1,5 @@
+//! Tests of the search for secret fields.
+
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
