@@ -9,7 +9,7 @@ use cmtp_codec::{Fqmn, Frame, KeyList, Layer};
 use cmtp_spec::{CloseCode, FieldIndex, Status, binding};
 use quinn::SendStream;
 use tokio::sync::mpsc;
-use uuid::Uuid;
+use uuid::Builder;
 
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::client::{Client, ClientConfig};
@@ -181,7 +181,8 @@ async fn a_write_with_the_id_of_its_user_is_not_sent() {
     // [FLT-29]
     let Fleet { first, channel, .. } = Fleet::new();
     let _requests = serve(first, NODE);
-    let repeatable = |target| request(target).repeatable(Uuid::from_u128(7));
+    let id = Builder::from_unix_timestamp_millis(1, &[7; 10]).into_uuid();
+    let repeatable = |target| request(target).repeatable(id);
     let error = channel.call(repeatable(WRITE)).await.unwrap_err();
     assert!(matches!(error, ChannelError::Prepare(PrepareError::RepeatableInFleet)), "{error}");
     let connection = channel.connect().await.unwrap();
