@@ -27,10 +27,10 @@ use cmtp_spec::binding;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeUrl {
-    /// The node's DID, if the URL pins it.
+    /// The key that the URL pins. Prefer [`NodeUrl::pin`]: a program that takes a fleet's key for a node's trusts no node.
     pub did: Option<PublicKey>,
-    /// The fleet's key, if the URL pins a fleet instead.
-    pub fleet: Option<PublicKey>,
+    /// Whether that key is a fleet's.
+    pub is_fleet: bool,
     /// A lowercase host name or an IP address. An IPv6 address has no brackets, and may have a zone.
     ///
     /// If the URL lists several addresses, this is that list with all ports, such as `a:4433,b:4500`.
@@ -45,13 +45,14 @@ pub struct NodeUrl {
 impl NodeUrl {
     /// Returns the node or the fleet that the URL pins.
     pub fn pin(&self) -> Option<Pin> {
-        self.did.map(Pin::Node).or(self.fleet.map(Pin::Fleet))
+        self.did.map(if self.is_fleet { Pin::Fleet } else { Pin::Node })
     }
 
     /// Replaces the URL's pin.
     pub fn set_pin(&mut self, pin: Option<Pin>) {
-        self.did = pin.and_then(Pin::node);
-        self.fleet = pin.and_then(Pin::fleet);
+        let fleet = pin.and_then(Pin::fleet);
+        self.did = pin.and_then(Pin::node).or(fleet);
+        self.is_fleet = fleet.is_some();
     }
 
     /// Returns `host:port`, with brackets around an IPv6 address. Known nodes are stored under this
@@ -103,9 +104,9 @@ impl NodeUrl {
         if target.split(':').any(|element| element != element.trim()) {
             return Err(UrlError::Blank);
         }
-        let did = pin.and_then(Pin::node);
-        let fleet = pin.and_then(Pin::fleet);
-        Ok(Self { did, fleet, host, port, path: path.to_owned() })
+        let mut url = Self { did: None, is_fleet: false, host, port, path: path.to_owned() };
+        url.set_pin(pin);
+        Ok(url)
     }
 }
 
@@ -255,7 +256,7 @@ mod tests {
             let url: NodeUrl = text.parse().unwrap();
             let expected = NodeUrl {
                 did: did.map(|did| did.parse().unwrap()),
-                fleet: None,
+                is_fleet: false,
                 host: host.to_owned(),
                 port,
                 path: path.to_owned(),
@@ -270,7 +271,7 @@ mod tests {
         let id = DID.replace("did:key:", "fleet:");
         let text = format!("cmtp://{id}@h:1/0xS:echo");
         let url: NodeUrl = text.parse().unwrap();
-        assert_eq!((url.did, url.pin()), (None, Some(id.parse().unwrap())));
+        assert_eq!((url.did, url.pin()), (Some(DID.parse().unwrap()), Some(id.parse().unwrap())));
         assert_eq!(url.to_string(), text);
         assert_eq!("cmtp://fleet:z6Mk…@h/x".parse::<NodeUrl>(), Err(UrlError::Fleet));
     }

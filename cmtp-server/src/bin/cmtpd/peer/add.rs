@@ -268,7 +268,7 @@ impl Location {
             return Ok(Self { did: text::did(typed)?, address: None });
         }
         let url = NodeUrl::of_node(typed)?;
-        let Some(did) = url.did else {
+        let Some(did) = url.did.filter(|_| !url.is_fleet) else {
             bail!("expected the peer's DID, alone or in a URL such as cmtp://did:key:z6Mk…@HOST");
         };
         ensure!(url.path.is_empty(), "a peer's URL has no target; remove /{}", url.path);

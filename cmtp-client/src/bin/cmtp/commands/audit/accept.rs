@@ -67,7 +67,7 @@ impl Accept {
             .map_err(|error| anyhow!("{node}: neither a DID (did:key:…) nor a URL: {error}"))?;
         let known = KnownNodes::load(home).map_err(Failure::usage)?;
         let at_url = || known.lookup(&url.host, url.port).map(|node| node.root);
-        url.did.or_else(at_url).ok_or_else(|| {
+        url.did.filter(|_| !url.is_fleet).or_else(at_url).ok_or_else(|| {
             let address = url.authority();
             Failure::usage(anyhow!(
                 "no node is known at {address}; pass its DID instead: did:key:…"
