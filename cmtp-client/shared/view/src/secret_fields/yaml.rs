@@ -103,13 +103,15 @@ pub(super) fn indented(rest: &[u8], column: usize) -> Option<&[u8]> {
 ///
 /// YAML folds the long lines of a string at a space, in single quotes or after `>`, and indents all lines alike.
 pub(super) fn folded<'a>(before: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
-    let rest = trim_spaces(rest);
+    let spaces = rest.len() - trim_spaces(rest).len();
+    let rest = &rest[spaces..];
     let line = rest.strip_prefix(b"\n").or_else(|| rest.strip_prefix(b"\r\n"))?;
     let space = *line.first().filter(|it| is_space(**it))?;
     let text = trim_spaces(line);
     let word = text.iter().take(WIDTH).take_while(|it| **it != space && **it != b'\n').count();
     let is_full =
-        before.iter().rev().take(WIDTH).take_while(|it| **it != b'\n').count() + word >= WIDTH;
+        before.iter().rev().take(WIDTH).take_while(|it| **it != b'\n').count() + spaces + word
+            >= WIDTH;
     let is_structure = matches!(text, [] | [b'\r' | b'\n', ..] | [b'-' | b'#', b' ' | b'+', ..]);
     // A piece may end within the word.
     let is_full = is_full || word == text.len() && before.ends_with(b":");

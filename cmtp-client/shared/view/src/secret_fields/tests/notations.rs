@@ -24,6 +24,7 @@ fn yaml_is_masked_in_single_quotes_and_in_folded_lines() {
         &format!("m: 'user: a\n\n  password: «{long}»\n  «b c»\n\n  to: d\n\n  '\n"),
         &format!("m: '{{host: {long}, password:\n  «b», to: c}}\n\n  '\n"),
         &format!("m: >\n  api_key:\n  «{long}»\n\n  to: b\n"),
+        &format!("m: >\n  api_key:\n\n  - «{}»{}\n  «b»\n\n  to: c\n", &long[10..], " ".repeat(9)),
         &format!("m: >\n  api_key:\n\n  -\n  «{long}»\n\n  to: b\n"),
     ] {
         assert_exact(marked);
