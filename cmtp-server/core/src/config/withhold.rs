@@ -29,6 +29,8 @@ pub struct Withheld {
     pub(crate) response: bool,
     /// [HTP-52] The secret headers among the response's fields.
     pub(crate) secrets: bool,
+    /// [WHD-3] The request's `Referer`.
+    pub(crate) referer: bool,
     /// [WHD-6] Whether nothing is masked in the other parts.
     pub(crate) keeps_secrets: bool,
 }
@@ -182,11 +184,11 @@ pub fn withheld_items(config: &Config) -> BTreeSet<String> {
 
 impl Withheld {
     pub(crate) const fn sides(request: bool, response: bool) -> Self {
-        Self { request, response, secrets: false, keeps_secrets: false }
+        Self { request, response, secrets: false, referer: false, keeps_secrets: false }
     }
 
     pub const fn is_any(self) -> bool {
-        self.request || self.response || self.secrets
+        self.request || self.response || self.secrets || self.referer
     }
 
     /// [WHD-3] Returns whether a response with `status` is withheld. Errors and redirects quote their
@@ -204,6 +206,7 @@ impl BitOr for Withheld {
             request: self.request || other.request,
             response: self.response || other.response,
             secrets: self.secrets || other.secrets,
+            referer: self.referer || other.referer,
             keeps_secrets: self.keeps_secrets || other.keeps_secrets,
         }
     }

@@ -7,7 +7,8 @@ use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Body, Digest, Field, Fqmn, Layer, Link, Private};
 use cmtp_server_store::withheld_secrets;
 use cmtp_spec::{FieldIndex, Opcode, Status, Step, binding};
-use memchr::memmem;
+use hyper::Uri;
+use memchr::{memchr, memmem};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::config::{Withheld, WithheldPaths};
@@ -66,11 +67,26 @@ pub(super) fn of_target(live: &LiveConfig, origin: &Layer, target: &Fqmn) -> Wit
         _ => return Withheld::default(),
     };
     let mut sent = origin.fields().filter(|it| it.name.as_str() == binding::HTTP_PATH);
-    match (sent.next(), sent.next()) {
+    let listed = match (sent.next(), sent.next()) {
         (None, _) => paths.at(&path_of(target)),
         (Some(field), None) if let Some(path) = own_path(field, target) => paths.at(path),
         _ => paths.at_any_path(),
+    };
+    let referer = origin.fields().any(|it| is_referer(it) && has_listed_query(&it.value, paths));
+    Withheld { referer, ..listed }
+}
+
+/// [WHD-3] Returns whether `url` may have the query of a request that is withheld.
+fn has_listed_query(url: &[u8], paths: &WithheldPaths) -> bool {
+    let Some(end) = memchr(b'?', url) else { return false };
+    match Uri::try_from(&url[..end]) {
+        Ok(page) => paths.at(page.path()).request,
+        Err(_invalid) => paths.at_any_path().request,
     }
+}
+
+fn is_referer(field: &Field) -> bool {
+    header_name(field) == Some("referer")
 }
 
 /// Returns whether the request claims to be that of a door.
@@ -106,6 +122,9 @@ pub(super) fn stored_frames(
 
 /// Withholds the parts of `layer` that the route lists.
 pub(super) fn withhold_listed(layer: &mut Layer, withheld: Withheld, status: Status) {
+    if layer.step == Step::ORIGIN && withheld.referer {
+        withhold_fields(layer, |it| !is_referer(it));
+    }
     match layer.step {
         Step::ORIGIN | Step::INPUT if withheld.request => withhold(layer, stays_in_request),
         Step::ORIGIN if withheld.response => withhold_fields(layer, has_no_entity_tag),

@@ -122,6 +122,20 @@ fn no_spelling_and_no_outcome_of_a_listed_path_stores_the_request() {
 }
 
 #[test]
+fn a_browser_does_not_repeat_a_listed_query_into_the_journal() {
+    // [WHD-3]
+    let public = Public::withholding("");
+    for page in ["https://shop.test/login", "/V1/cards/7", "https://shop test/"] {
+        let call = public.call("GET /logo").header("referer", &format!("{page}?n={CARD}"));
+        public.proof(&public.link(&call));
+    }
+    public.assert_lacks_card();
+    assert_eq!(public.audited()["verdict"], "sound");
+    public.link(&public.call("GET /logo").header("referer", &format!("/orders?n={CARD}")));
+    assert!(has(public.scene.node.data(), CARD));
+}
+
+#[test]
 fn a_listed_response_is_withheld_in_each_segment() {
     // [WHD-3]
     let public = Public::withholding("");
