@@ -281,6 +281,11 @@ impl Sites for Hosts {
         }
     }
 
+    fn has_tunnel(&self) -> bool {
+        let _or_follows = self.refresh();
+        self.table.read().settings.tunnel
+    }
+
     fn all(&self) -> Vec<Arc<Site>> {
         // A member that does not lead keeps its sites.
         let _or_follows = self.refresh();

@@ -205,6 +205,7 @@ fn a_call_uses_the_tunnel_if_udp_is_refused_or_dropped() {
     while silent.recv(&mut [0; 1]).is_ok() {}
     assert_echoes(echo(&home, &forward.address).env(TRANSPORT, "tcp"));
     assert!(silent.recv(&mut [0; 1]).is_err(), "only TCP was tried");
+    node.assert_log_lacks("speaks TLS");
 }
 
 #[test]

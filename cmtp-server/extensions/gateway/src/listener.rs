@@ -261,6 +261,8 @@ impl Frontend {
             ));
         }
         let end = match tls {
+            // [TUN-22] A tunnel's client tries TLS first, so that is no mistake to warn of.
+            None if first.first() == Some(&TLS_HANDSHAKE) && self.sites.has_tunnel() => return,
             None => {
                 let end = http.serve(&mut stream).await;
                 handover.serve(&mut stream, in_listener).await;
@@ -360,6 +362,8 @@ async fn reject_plain_http(stream: &mut TcpStream, first: &[u8]) -> io::Result<(
 
 const NEEDS_TLS: &str = "HTTP/1.0 400 Bad Request\r\ncontent-type: text/plain\r\n\r\n\
                          This port expects TLS; use https:// in the URL.\n";
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
 const CONNECTIONS_MAX: usize = 16_384;
 /// Enough for an office behind one address.
 const PER_ADDRESS_MAX: usize = 2048;

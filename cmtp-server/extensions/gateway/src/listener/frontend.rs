@@ -45,6 +45,11 @@ pub trait Sites: Debug + Send + Sync {
         Err(no_tunnel())
     }
 
+    /// Returns whether tunnels are on, also on a member that does not lead.
+    fn has_tunnel(&self) -> bool {
+        false
+    }
+
     fn all(&self) -> Vec<Arc<Site>>;
 
     /// Returns whether any site has an API key with this hash.
