@@ -80,6 +80,14 @@ impl Sessions {
 }
 
 impl Authenticator {
+    /// [FLT-25] Closes the connection if the client has learned since its start that the node is revoked.
+    pub(super) fn leave_if_revoked(&self) {
+        let wire = self.wire();
+        if wire.fleet.is_some_and(|it| self.fleets.check_not_revoked(it, wire.node).is_err()) {
+            wire.distrust();
+        }
+    }
+
     /// [FLT-26] Requests the fleet's roster, if the node knows more revoked nodes than the client. A revoked node
     /// could as well say nothing, so a failure stops no call.
     pub(super) async fn learn_revocations(&self) -> Option<()> {

@@ -168,6 +168,7 @@ async fn refresh(authenticator: Weak<Authenticator>) -> Option<()> {
     sleep(Duration::from_secs(limits::CHECKPOINT_REFRESH)).await;
     let authenticator = authenticator.upgrade()?;
     authenticator.log_gate.is_refresh_scheduled.store(false, Ordering::Relaxed);
+    authenticator.leave_if_revoked();
     authenticator.learn_revocations().await;
     authenticator.store_newest_checkpoint().await
 }

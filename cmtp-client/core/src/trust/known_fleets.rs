@@ -32,6 +32,24 @@ impl KnownFleets {
         fleet: PublicKey,
         keys: &Verified<KeyList>,
     ) -> Result<(), Untrusted> {
+        self.check_not_revoked(fleet, keys.root)?;
+        let Some(lists) = self.home.as_ref().map(KnownKeys::in_home) else { return Ok(()) };
+        // [RCP-2] `known_nodes` has only the fleet, and so no number of this node.
+        let latest = lists.latest(&keys.root).ok().flatten();
+        if let Some(latest) = latest.filter(|it| it.number > keys.number) {
+            return Err(Untrusted::OldKeys { seen: latest.number, shown: keys.number });
+        }
+        // A home directory may be read-only, and each proof has its list anyway.
+        let _optional = lists.keep(keys);
+        Ok(())
+    }
+
+    /// Checks `node` against the known rosters, including one that another process has stored.
+    pub(crate) fn check_not_revoked(
+        &self,
+        fleet: PublicKey,
+        node: PublicKey,
+    ) -> Result<(), Untrusted> {
         if let Some(home) = &self.home {
             // A damaged roster must not bring a revoked node back.
             let stored = known_rosters::read(home, &fleet);
@@ -42,17 +60,9 @@ impl KnownFleets {
                 .extend(stored.iter().flat_map(|it| it.revoked()));
         }
         // [FLT-25] A client MUST reject a node that a roster of the fleet lists as `revoked`.
-        if self.revoked().get(&fleet).is_some_and(|it| it.contains(&keys.root)) {
-            return Err(Untrusted::Revoked { fleet, node: keys.root });
+        if self.revoked().get(&fleet).is_some_and(|it| it.contains(&node)) {
+            return Err(Untrusted::Revoked { fleet, node });
         }
-        let Some(lists) = self.home.as_ref().map(KnownKeys::in_home) else { return Ok(()) };
-        // [RCP-2] `known_nodes` has only the fleet, and so no number of this node.
-        let latest = lists.latest(&keys.root).ok().flatten();
-        if let Some(latest) = latest.filter(|it| it.number > keys.number) {
-            return Err(Untrusted::OldKeys { seen: latest.number, shown: keys.number });
-        }
-        // A home directory may be read-only, and each proof has its list anyway.
-        let _optional = lists.keep(keys);
         Ok(())
     }
 
