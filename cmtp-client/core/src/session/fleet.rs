@@ -42,6 +42,15 @@ pub(super) struct Approved {
     pub(super) fleet: Option<FleetApproval>,
 }
 
+impl Session {
+    /// Returns this session without the user's approval of further logins.
+    #[must_use]
+    pub fn without_approval(self) -> Self {
+        let fleet = self.fleet.map(|it| FleetApproval { until: 0, ..it });
+        Self { again: None, fleet, ..self }
+    }
+}
+
 impl Sessions {
     /// Returns the sessions at the nodes of the fleet with the key `fleet`.
     ///
@@ -136,6 +145,8 @@ mod tests {
             ("an approval that has ended", session(FLEET, 1, NEVER, None), None, None),
             ("an identity provider", session(FLEET, 0, NEVER, None), None, None),
             ("another fleet", session(SECOND, NEVER, NEVER, Some(Again::default())), None, None),
+            ("a logout in progress", valid().without_approval(), None, None),
+            ("the same after --always", always().without_approval(), None, None),
             ("--always", always(), None, Some(None)),
             ("--always after a revocation", always(), Some(valid()), Some(None)),
         ];

@@ -59,21 +59,32 @@ pub(super) async fn close_sessions(
     all: bool,
 ) -> Outcome<bool> {
     let Some(id) = channel.fleet() else { return Ok(true) };
-    let mut sessions = caller.sessions().in_fleet(id).map_err(Failure::usage)?;
-    sessions.retain(|(node, _)| Some(*node) != except);
     let close = async |(node, session): &(PublicKey, Session)| {
         let what =
             if all { caller.identity().did().to_string() } else { session.grant.to_string() };
         session.is_over() || hang_up(&channel.at_node(*node), &what).await
     };
-    let told = join_all(sessions.iter().map(close)).await;
-    for ((node, session), is_told) in sessions.iter().zip(&told) {
-        caller.sessions().forget(node).map_err(Failure::usage)?;
-        if !is_told {
-            note_untold(*node, session);
+    let mut is_all_told = true;
+    // A running door may finish a login during the first pass, and that session has the approval too.
+    for _ in 0..PASSES {
+        let mut sessions = caller.sessions().in_fleet(id).map_err(Failure::usage)?;
+        sessions.retain(|(node, _)| Some(*node) != except);
+        for (node, session) in &sessions {
+            caller
+                .sessions()
+                .keep(node, session.clone().without_approval())
+                .map_err(Failure::usage)?;
+        }
+        let told = join_all(sessions.iter().map(close)).await;
+        for ((node, session), is_told) in sessions.iter().zip(told) {
+            caller.sessions().forget(node).map_err(Failure::usage)?;
+            if !is_told {
+                note_untold(*node, session);
+                is_all_told = false;
+            }
         }
     }
-    Ok(told.iter().all(|it| *it))
+    Ok(is_all_told)
 }
 
 /// Returns whether the session is over at the channel's node.
@@ -95,3 +106,4 @@ pub(crate) fn reached_only_part_of_fleet(persona: PublicKey) -> Failure {
 
 /// Time to reach one node through the load balancer.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+const PASSES: usize = 2;
