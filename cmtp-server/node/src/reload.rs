@@ -7,9 +7,7 @@ use cmtp_codec::{Digest, ListedKey};
 use cmtp_server_builtin::names::Names;
 use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{
-    self, Config, has_tunnel, keys_that_need_restart, user_ids, would_expose_bus,
-};
+use cmtp_server_core::config::{self, Config, keys_that_need_restart, user_ids, would_expose_bus};
 use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::clock::{is_in_future, now};
@@ -21,6 +19,7 @@ use cmtp_spec::EntryType;
 use crate::Node;
 use crate::archive::ArchiveState;
 use crate::error::{NodeError, unless_full};
+use crate::listeners::tunnel::admits_fewer;
 use crate::postponed::Postponed;
 use crate::recovery::NodeNotes;
 use crate::repeat::Removals;
@@ -135,9 +134,9 @@ impl Node {
         self.inner_calls.start_if_needed(&live.config, &self.pipeline, self.backends.bus.as_ref());
         // These go first, so that a reader of the new configuration never gets the old services.
         self.route_services.send_replace(Arc::new(services));
-        let is_tunnel_off = !has_tunnel(&live.config);
+        let closes_tunnels = admits_fewer(&self.pipeline.live().config, &live.config);
         self.pipeline.set_live(live);
-        if is_tunnel_off {
+        if closes_tunnels {
             self.tunnels.close_now();
         }
     }

@@ -75,6 +75,13 @@ async fn a_reload_opens_and_closes_the_tunnels() {
         tunnel.closed().await;
     }
     assert_eq!(Upgrade::request(&address, &[]).await.status, 404);
+
+    // [TUN-11]
+    reload(&config("tunnel = true\ncors = [\"https://app.example\"]"));
+    let tunnel = Tunnel::open(&address, &[]).await;
+    let wire = tunnel.wire().await;
+    reload(&config("tunnel = true"));
+    assert_eq!(wire.close_code().await, Some(CloseCode::NO_ERROR));
 }
 
 #[tokio::test]

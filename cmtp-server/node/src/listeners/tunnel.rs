@@ -201,6 +201,15 @@ impl Tunnel {
     }
 }
 
+/// [TUN-11] Returns whether `new` may reject a tunnel that `old` has admitted.
+pub(crate) fn admits_fewer(old: &Config, new: &Config) -> bool {
+    let cors = |config: &Config| config.https.clone().unwrap_or_default().cors;
+    let origins = cors(new);
+    !has_tunnel(new)
+        || cors(old).iter().any(|it| !origins.contains(it))
+        || old.public_hosts().any(|host| new.public_hosts().all(|it| it != host))
+}
+
 fn endpoint(config: &ServerConfig, socket: &Arc<LeasedSocket>) -> io::Result<Endpoint> {
     // New keys. With those of the UDP port, this endpoint would give out the stateless resets of that port's
     // connections (RFC 9000 section 21.11).
