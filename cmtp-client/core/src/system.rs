@@ -6,10 +6,16 @@ use std::sync::Arc;
 
 pub(crate) use aws_lc_rs::{aead, error, hmac, rand};
 pub(crate) use cmtp_base::LocalMark;
+use cmtp_codec::PublicKey;
 use quinn::Endpoint;
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
+
+/// Returns the command with which the user accepts the current log of `node`.
+pub(crate) fn accept_command(node: &PublicKey) -> String {
+    format!("cmtp audit accept {node}")
+}
 
 /// Resolves a host name.
 pub(crate) async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cmtp_codec::Digest;
+use cmtp_codec::{Digest, PublicKey};
 use quinn::Endpoint;
 pub(crate) use ring::{aead, error, hmac, rand};
 use rustls::SignatureScheme;
@@ -20,6 +20,11 @@ impl LocalMark {
     pub(crate) fn set(_exporter_digest: &Digest) -> io::Result<Self> {
         Err(ErrorKind::Unsupported.into())
     }
+}
+
+/// Returns the call with which the user accepts the current log of `node`.
+pub(crate) fn accept_command(node: &PublicKey) -> String {
+    format!("acceptLog(\"{node}\")")
 }
 
 pub(crate) async fn lookup(_host: &str, _port: u16) -> io::Result<Vec<SocketAddr>> {

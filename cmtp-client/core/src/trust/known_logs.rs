@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::home::{Home, storage};
 use crate::identity::Identity;
+use crate::system::accept_command;
 
 /// The last log checkpoint that one persona saw of each node.
 ///
@@ -88,7 +89,7 @@ pub struct LogBroken {
 #[non_exhaustive]
 pub enum UntrustedLog {
     /// The log shrank or forked.
-    #[error("{}, accept it: cmtp audit accept {node}", describe(broken))]
+    #[error("{}, accept it: {}", describe(broken), accept_command(node))]
     Inconsistent {
         /// The node's root key.
         node: PublicKey,

@@ -80,6 +80,16 @@ impl Node {
         channel.connect().await.map_err(|it| Error::of_channel(&ChannelError::from(it), false))?;
         Self::over(channel, &logs, Local { home, client, sessions }).await
     }
+
+    /// Sets the stored checkpoints of the node with this DID aside, so that the next connection accepts its log.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`](crate::ErrorKind::Usage) for an invalid DID, or without storage.
+    pub fn accept_log(did: &str) -> Result<(), Error> {
+        let node: PublicKey = did.parse().map_err(Error::usage)?;
+        let home = Home::from_env().map_err(Error::usage)?;
+        KnownLogs::accept(&home, &node).map(drop).map_err(Error::usage)
+    }
 }
 
 impl Transport {

@@ -6,6 +6,7 @@ import type { Library, Node, Operation } from "./shared/native.js";
 export default function initialize(options: { module_or_path: WebAssembly.Module }): Promise<unknown>;
 export function start(host: Host): void;
 export function connect(url: string, key: Key, token: string | undefined, login: boolean): Operation<Node>;
+export function acceptLog(did: string): string | undefined;
 export const Handle: Library["Handle"];
 export const invoke: Library["invoke"];
 export const cancel: Library["cancel"];

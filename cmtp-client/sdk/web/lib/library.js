@@ -1,7 +1,7 @@
 // Loads the client's WebAssembly, which takes the place of Node.js's native library.
 
 import { copy } from "./bytes.js";
-import initialize, { cancel, connect, Handle, invoke, start } from "./client.js";
+import initialize, { acceptLog as setCheckpointsAside, cancel, connect, Handle, invoke, start } from "./client.js";
 import { loadKey } from "./key.js";
 import { compile, once } from "./module.js";
 import { attach, failAll, settle } from "./shared/bridge.js";
@@ -27,6 +27,13 @@ export async function prepare({ url, home, persona, token, login }) {
     if (crash) throw new CmtpError(crash);
     return connect(url, key, token, login);
   };
+}
+
+/** @param {string} did */
+export async function acceptLog(did) {
+  await load();
+  const error = setCheckpointsAside(String(did));
+  if (error !== undefined) throw new UsageError(error);
 }
 
 const load = once(async () => {

@@ -18,6 +18,13 @@ export function connect(url: string, options?: ConnectOptions): Promise<Node>;
  */
 export function verify(proof: Uint8Array | ArrayBuffer, options: VerifyOptions): Promise<shared.Verified>;
 
+/**
+ * Makes the next `connect` accept the node's log, although it does not continue the one that this browser has seen.
+ *
+ * Call this only with the visitor's approval. The earlier checkpoint stays in `localStorage`, as evidence.
+ */
+export function acceptLog(did: string): Promise<void>;
+
 /** A browser has no `fetchFor`, so this throws a `UsageError`. */
 export function proofOf(response: never): never;
 

@@ -5,6 +5,7 @@ import { UsageError } from "./shared/errors.js";
 import { connectWith } from "./shared/node.js";
 
 export * from "./shared/errors.js";
+export { acceptLog } from "./library.js";
 export { verify } from "./verify.js";
 
 /**

@@ -44,6 +44,12 @@ pub fn connect(url: String, key: Key, token: Option<String>, login: bool) -> u32
     }))
 }
 
+/// Accepts the current log of a node. Returns the text of an error.
+#[wasm_bindgen(js_name = acceptLog)]
+pub fn accept_log(did: &str) -> Option<String> {
+    Node::accept_log(did).err().map(|error| error.to_string())
+}
+
 /// Calls a method. Returns the number of its operation, or an object with `value` or `error`.
 #[wasm_bindgen]
 pub fn invoke(handle: &Handle, method: &str, arguments: &Array) -> JsValue {
