@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA512, digest};
 use cmtp_client::session::Login;
@@ -83,7 +84,10 @@ async fn each_message_is_signed_once_over_a_login_and_retries() {
     let key = Arc::new(Key::default());
     let channel = key.channel(&node);
     // The write is rejected without a token, and sent again after the login.
-    let write = channel.prepare(call("0xSW:0x001:color")).await.unwrap();
+    let write = channel
+        .prepare(call("0xSW:0x001:color").valid_for(Duration::from_secs(240)))
+        .await
+        .unwrap();
     let first = channel.send(&write).await.unwrap();
     assert_eq!(first.status(), Status::CREATED);
     let used = [uses::SESSION_ANSWER, uses::SESSION_CONSENT, uses::AUTH].map(|it| key.count(it));

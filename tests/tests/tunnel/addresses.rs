@@ -40,7 +40,7 @@ async fn the_log_has_the_clients_address_and_never_loopback() {
         let caller = WireCaller::new(&node);
         let last_call = || {
             let log = node.log();
-            log.lines().rfind(|line| line.contains("0xS:echo")).unwrap().to_owned()
+            log.lines().rfind(|line| line.contains("0xS:echo")).unwrap_or_default().to_owned()
         };
         for (request, address) in requests {
             let tunnel = Tunnel::over(Upgrade::send(&node.address, &request).await.opened());

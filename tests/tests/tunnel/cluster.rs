@@ -16,6 +16,8 @@ async fn only_a_leader_with_its_lease_uses_a_tunnel() {
     let mut found = None;
     // An election may come at any time.
     until("only the leader accepts a tunnel", async || {
+        // Before the upgrade, because this can outlast the time for a handshake.
+        let leader = cluster.leader();
         let mut opened = Vec::new();
         for (id, address) in &addresses {
             let upgrade = Upgrade::request(address, &[]).await;
@@ -24,7 +26,7 @@ async fn only_a_leader_with_its_lease_uses_a_tunnel() {
                 _ => assert_has(&upgrade.text, &["HTTP/1.1 503"]),
             }
         }
-        found = opened.pop().filter(|(id, _)| opened.is_empty() && *id == cluster.leader());
+        found = opened.pop().filter(|(id, _)| opened.is_empty() && *id == leader);
         found.is_some()
     })
     .await;
