@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 
@@ -122,4 +122,26 @@ test("the installed package has types for a browser, and works with Vite", async
   await until("Vite listens", () => fetch("http://127.0.0.1:8001").catch(() => false));
   await user.navigate(development);
   await user.shows("signed by this page", "p");
+});
+
+test("a page rejects a node that was rolled back, until it accepts the log", async t => {
+  const shop = await Shop.open(t), user = await customer(t);
+  await user.did();
+  const restart = async meanwhile => {
+    await shop.stop("SIGTERM");
+    meanwhile();
+    await shop.start();
+  };
+  const echo = () => user.script(shop, async (cmtp, node) => (await node.call("0xS:echo", "hi")).text());
+  await restart(() => cpSync(shop.path("data"), shop.path("snapshot"), { recursive: true }));
+  for (let count = 0; count < 20; count++) shop.publish("lost");
+  await restart(() => {});
+  assert.equal(await echo(), "hi");
+  await restart(() => {
+    rmSync(shop.path("data"), { recursive: true });
+    renameSync(shop.path("snapshot"), shop.path("data"));
+  });
+  await assert.rejects(echo, /inconsistent.*acceptLog/);
+  await user.run(`import("./cmtp/web.js").then(cmtp => cmtp.acceptLog("${shop.did}"))`);
+  assert.equal(await echo(), "hi");
 });

@@ -70,10 +70,8 @@ pub(super) async fn close_sessions(
         let mut sessions = caller.sessions().in_fleet(id).map_err(Failure::usage)?;
         sessions.retain(|(node, _)| Some(*node) != except);
         for (node, session) in &sessions {
-            caller
-                .sessions()
-                .keep(node, session.clone().without_approval())
-                .map_err(Failure::usage)?;
+            // A read-only home must not prevent the hangups. `forget` reports it afterwards.
+            let _read_only = caller.sessions().keep(node, session.clone().without_approval());
         }
         let told = join_all(sessions.iter().map(close)).await;
         for ((node, session), is_told) in sessions.iter().zip(told) {
