@@ -1,6 +1,7 @@
 //! Fair shares of memory, connections and request rates for each address.
 
 pub mod bucket;
+pub mod connection;
 pub mod holders;
 pub mod networks;
 pub mod offload;

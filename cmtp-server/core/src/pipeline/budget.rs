@@ -8,7 +8,6 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::networks::address_key;
 use cmtp_server_store::share::pool::{Account, Exhausted, Kind, Portion, ResourcePool};
 use cmtp_server_store::weak_map::WeakMap;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::Limits;
 
@@ -38,20 +37,6 @@ pub(crate) struct RequestBudget<'a> {
     slot: Portion<'a>,
     /// Whether `slot` is from the waiting pool instead of the in-flight pool.
     pub(crate) is_waiting: bool,
-}
-
-/// A bounded number of bytes that the streams of one connection share.
-#[derive(Debug)]
-pub(crate) struct ConnectionMemory {
-    free: Semaphore,
-    total: usize,
-}
-
-/// One stream's part of a [`ConnectionMemory`], released on drop.
-#[derive(Debug)]
-pub(crate) struct MemoryPermit<'a> {
-    memory: &'a ConnectionMemory,
-    permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Budget {
@@ -118,48 +103,6 @@ impl RequestBudget<'_> {
         slot.take(1).map_err(|exhausted| no_slot(exhausted, "that wait"))?;
         (self.slot, self.is_waiting) = (slot, true);
         Ok(())
-    }
-}
-
-impl ConnectionMemory {
-    pub(crate) fn new(total: u64) -> Self {
-        let total = usize::try_from(total).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        Self { free: Semaphore::new(total), total }
-    }
-
-    /// Returns an empty permit.
-    pub(crate) const fn hold(&self) -> MemoryPermit<'_> {
-        MemoryPermit { memory: self, permit: None }
-    }
-}
-
-impl MemoryPermit<'_> {
-    /// Returns the number of bytes held.
-    pub(crate) fn bytes(&self) -> usize {
-        self.permit.as_ref().map_or(0, SemaphorePermit::num_permits)
-    }
-
-    /// Grows the permit to `bytes` in total, waiting if necessary.
-    ///
-    /// The amount is capped at the connection's total.
-    pub(crate) async fn reserve(&mut self, bytes: usize) {
-        let held = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let wanted = bytes.min(self.memory.total).saturating_sub(held);
-        if wanted == 0 {
-            return;
-        }
-        let Ok(wanted) = u32::try_from(wanted) else { return };
-        // The semaphore is never closed.
-        let Ok(more) = self.memory.free.acquire_many(wanted).await else { return };
-        match &mut self.permit {
-            Some(permit) => permit.merge(more),
-            none => *none = Some(more),
-        }
-    }
-
-    /// Releases all bytes.
-    pub(crate) fn clear(&mut self) {
-        self.permit = None;
     }
 }
 

@@ -6,6 +6,7 @@ use cmtp_codec::mesh::FORWARDED_LAYERS;
 use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Layer, Link, Part, Source};
 use cmtp_server_store::clock::in_time;
 use cmtp_server_store::refusal::Refusal;
+use cmtp_server_store::share::connection::MemoryPermit;
 use cmtp_server_store::share::pool::Portion;
 use cmtp_spec::{FrameType, Status, binding};
 use quinn::RecvStream;
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::limits::Limits;
 use crate::pipeline::admit::RequestHead;
-use crate::pipeline::budget::{MemoryPermit, RequestBudget};
+use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::Fault;
 use crate::quic::deadline::ReadDeadline;
 use crate::quic::state::ConnectionState;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_codec::PublicKey;
+use cmtp_server_store::share::connection::ConnectionMemory;
 use cmtp_spec::{CloseCode, binding, limits};
 use parking_lot::Mutex;
 use quinn::{Connection, SendStream, VarInt};
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::limits::Limits;
-use crate::pipeline::budget::{Budget, ConnectionMemory};
+use crate::pipeline::budget::Budget;
 use crate::pipeline::credentials::{Credentials, CredentialsConfig};
 use crate::pipeline::stops::Stops;
 use crate::quic::fair_queue::FairQueue;
