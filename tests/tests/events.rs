@@ -2,6 +2,7 @@
 //! `cmtp-spec/spec/29-events.md`.
 
 mod output;
+mod pace;
 pub(crate) mod program;
 mod restore;
 

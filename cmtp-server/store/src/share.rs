@@ -6,6 +6,7 @@ pub mod holders;
 pub mod networks;
 pub mod offload;
 pub mod pool;
+pub mod seals;
 
 /// Whether a holder of `held` units may acquire `wanted` more of the `free` ones.
 ///

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::entropy;
+use cmtp_server_store::clock;
 use cmtp_server_store::share::pool::Portion;
+use cmtp_server_store::share::seals::SealPace;
 use cmtp_spec::{Step, limits};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 pub(super) use self::end::{StreamEnd, StreamedWrite, Trailers};
 pub(super) use self::source::{SEGMENT, SegmentSource};
@@ -75,51 +77,61 @@ impl Stream<'_, '_> {
         traffic: &Traffic,
         ends: Option<u64>,
     ) -> Result<StreamEnd, Fault> {
-        let Self { caller_rights, segments, seals_head, budget, mut group_budget, .. } = self;
+        let Self { seals_head, has_events, is_open_ended, .. } = self;
+        let Self { caller_rights, segments, budget, mut group_budget, .. } = self;
         let cuts = Cuts {
             caller_rights: &caller_rights,
             stop: response.outlet.stop_signal(),
             traffic,
             ends,
-            is_open_ended: self.is_open_ended,
+            is_open_ended,
         };
         let mut source = SegmentSource::new(segments);
-        let mut was_full = false;
-        // The first bytes are sent without delay.
-        let mut sealed = Instant::now().checked_sub(GATHER_INTERVAL).unwrap_or_else(Instant::now);
+        let mut pace = SealPace::of_address(budget.account(), caller_rights.is_door());
+        let mut is_bulk = false;
+        let mut sealed = Instant::now();
         // The last of the `segments-max` segments is reserved for the end of the stream.
         let mut left = limits::SEGMENTS_MAX - 1;
         while left > 0 {
             let is_first = left == limits::SEGMENTS_MAX - 1;
-            // An address with many streams gets no more segments in total than one with a few.
-            let crowd = u32::try_from(budget.account().waiting() / STREAMS_PER_INTERVAL)
-                .unwrap_or(u32::MAX);
-            // [DOR-8] A door's streams belong to many users.
-            let pause = if was_full || caller_rights.is_door() {
-                Duration::ZERO
-            } else {
-                GATHER_INTERVAL * crowd
+            let gathering = async {
+                if !is_first {
+                    source.fill().await;
+                    let due = Instant::now() + pace.delay(clock::monotonic());
+                    let until = if is_bulk { due.max(sealed + GATHER_INTERVAL) } else { due };
+                    return source.gather(until).await;
+                }
+                // [EVT-4] A stream of events is confirmed at once.
+                if !has_events {
+                    let patience = if seals_head { GATHER_INTERVAL } else { Duration::MAX };
+                    let _silent = timeout(patience, source.fill()).await;
+                }
+                source.take_ready()
             };
             let mut lapsed = pin!(caller_rights.lapsed());
-            tokio::select! {
+            let body = tokio::select! {
                 // A service that always has more to send must not delay the end.
                 biased;
                 end = cuts.first(response.outlet.stopped(), lapsed.as_mut()) => return Ok(end),
-                () = source.ready_at(sealed + pause) => {}
-                () = sleep(GATHER_INTERVAL), if seals_head && is_first => {}
-            }
-            if let Some(end) = source.take_end() {
+                body = gathering => body,
+            };
+            if body.is_empty()
+                && let Some(end) = source.take_end()
+            {
                 return Ok(end);
             }
-            let body = source.gather(sealed + GATHER_INTERVAL).await;
             // [GRP-14] The stop may just have freed these events, while their member still runs them.
-            if self.has_events && traffic.is_closed() {
+            if has_events && traffic.is_closed() {
                 return Ok(StreamEnd::Cut(STOPPING));
             }
-            was_full = body.len() == SEGMENT;
+            is_bulk = !is_open_ended || (!has_events && body.len() >= BULK_MIN);
+            let is_full = body.len() == SEGMENT;
+            if !is_first && !is_full {
+                pace.charge(clock::monotonic());
+            }
             // The first segment has a commit of its own, because the later entries name its index.
             if let Some(memory) = group_budget
-                && was_full
+                && is_full
                 && !is_first
                 && let Some(_memory) = memory.group_memory(budget.account(), GROUP_MEMORY)
             {
@@ -204,8 +216,7 @@ pub(super) const STOPPED: &str = "the caller stopped the stream";
 pub(super) const WRITE_TOO_LONG: &str =
     "the response to a write may be streamed for at most 50 minutes";
 pub(super) const GONE: &str = "the caller disconnected";
-/// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
-/// second.
+/// Time for which a download waits for a full segment, and a head for the first bytes.
 const GATHER_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of streams from one address that can be sealed at that rate.
-const STREAMS_PER_INTERVAL: u64 = 32;
+/// Bytes in a segment from which a stream of unknown length is taken for a download.
+const BULK_MIN: usize = 4 << 10;

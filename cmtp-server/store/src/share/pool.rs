@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::share::bucket::TokenBucket;
 use crate::share::is_fair;
 use crate::share::offload::Offload;
 
@@ -42,6 +43,8 @@ pub struct Account {
     /// Held by the one stream of this address that is queued to read the journal, so that addresses
     /// take turns.
     pub read_turn: tokio::sync::Mutex<()>,
+    /// The seals of this address's streams.
+    pub(super) seals: Mutex<TokenBucket>,
 }
 
 /// One request's reservation in a pool, released on drop.
@@ -117,6 +120,7 @@ impl Account {
             connections: Default::default(),
             offload: Default::default(),
             read_turn: Default::default(),
+            seals: Default::default(),
         }
     }
 
@@ -136,11 +140,6 @@ impl Account {
 
     pub const fn address(&self) -> IpAddr {
         self.address
-    }
-
-    /// Returns the number of waiting requests from this address.
-    pub fn waiting(&self) -> u64 {
-        self.held[Kind::Waiting as usize].load(Ordering::Relaxed)
     }
 }
 

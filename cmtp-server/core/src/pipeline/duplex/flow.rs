@@ -2,19 +2,20 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::text::format_duration;
 use cmtp_client_core::in_process::InputReceiver;
 use cmtp_codec::Frame;
 use cmtp_codec::input::SignedPiece;
+use cmtp_server_store::clock;
 use cmtp_server_store::refusal::{Refusal, upload_too_large};
+use cmtp_server_store::share::seals::SealPace;
 use cmtp_spec::{Status, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::pipeline::duplex::credit::Credits;
 use crate::pipeline::fault::Fault;
@@ -40,8 +41,7 @@ pub(super) struct Flow<'a> {
     inputs: u64,
     segments: u64,
     last_byte: Instant,
-    /// The time of the next seal, if seals followed each other at their interval.
-    seal_due: Instant,
+    pace: SealPace,
     /// Whether the last seal covered a full piece or segment.
     was_full: bool,
 }
@@ -53,7 +53,6 @@ impl<'a> Flow<'a> {
         feed: InputFeed,
         credits: Credits<'a>,
     ) -> Self {
-        let now = Instant::now();
         Self {
             settings,
             inlet,
@@ -65,8 +64,8 @@ impl<'a> Flow<'a> {
             is_complete: false,
             inputs: 0,
             segments: 0,
-            last_byte: now,
-            seal_due: now,
+            last_byte: Instant::now(),
+            pace: SealPace::default(),
             was_full: false,
         }
     }
@@ -128,8 +127,9 @@ impl<'a> Flow<'a> {
         cut: &mut BoxFuture<'_, StreamEnd>,
     ) -> Result<Option<StreamEnd>, Fault> {
         let has_bytes = self.next.is_some() || source.as_ref().is_some_and(|it| !it.is_drained());
-        if has_bytes && !self.was_full && self.seal_due > Instant::now() + SEAL_BURST {
-            sleep_until(self.seal_due - SEAL_BURST).await;
+        let delay = self.pace.delay(clock::monotonic());
+        if has_bytes && !self.was_full && !delay.is_zero() {
+            sleep(delay).await;
         }
         let layers = self.inputs + self.segments;
         let mut pieces = Vec::new();
@@ -149,8 +149,9 @@ impl<'a> Flow<'a> {
             // [DUP-7] A node MUST NOT pass on a byte before an entry covers its layer.
             response.seal_segment().await?;
             self.last_byte = Instant::now();
-            self.seal_due =
-                self.last_byte.max(self.seal_due + SEAL_INTERVAL * u32::from(!self.was_full));
+            if !self.was_full {
+                self.pace.charge(clock::monotonic());
+            }
             self.feed(pieces);
         }
         end = end.or_else(|| source.as_mut()?.take_end()).or_else(|| self.limit(response));
@@ -256,7 +257,3 @@ impl<'a> Flow<'a> {
 }
 
 const NO_CREDIT: &str = "a piece of input exceeds its credit";
-/// Average time between two seals of short messages. Each leaves about 300 bytes that never expire.
-const SEAL_INTERVAL: Duration = Duration::from_millis(5);
-/// Time by which seals may be ahead of that rate, so that a few messages in a row are not delayed.
-const SEAL_BURST: Duration = Duration::from_millis(100);

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use cmtp_server_store::clock::in_time;
 use cmtp_spec::limits;
 use futures::{FutureExt, StreamExt, stream};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::pipeline::stream::StreamEnd;
 use crate::service::Segments;
@@ -63,22 +63,18 @@ impl SegmentSource {
         }
     }
 
-    /// Waits until there are bytes to send, or the end, and then until `from`.
-    pub(crate) async fn ready_at(&mut self, from: Instant) {
-        self.fill().await;
-        if from > Instant::now() {
-            sleep_until(from).await;
-        }
-    }
-
     /// Lets the service finish its next chunk, and never returns.
     pub(crate) async fn read_ahead(&mut self) -> Infallible {
         self.fill().await;
         future::pending().await
     }
 
-    /// Takes up to one segment of the bytes that arrive by `until`.
+    /// Takes up to one segment of the bytes that arrive by `until`. Cancel safe.
     pub(crate) async fn gather(&mut self, until: Instant) -> Bytes {
+        // A timer would wait for its next tick, which takes up to a millisecond.
+        if until <= Instant::now() {
+            return self.take_ready();
+        }
         match in_time(|| until, self.whole_segment()).await {
             Ok(body) => body,
             Err(_elapsed) => self.take_started(),
