@@ -48,6 +48,7 @@ impl Exchange<'_, '_> {
                 segments,
                 trailers: extras.trailers,
                 seals_head: job.handling.seals_head || has_events,
+                marks_pauses: job.handling.marks_pauses,
                 has_events,
                 is_open_ended,
                 budget: &mut self.share.response,

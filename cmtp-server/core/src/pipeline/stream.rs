@@ -35,6 +35,7 @@ pub(super) struct Stream<'a, 'p> {
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
     /// send yet.
     pub(super) seals_head: bool,
+    pub(super) marks_pauses: bool,
     pub(super) has_events: bool,
     pub(super) is_open_ended: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
@@ -87,6 +88,7 @@ impl Stream<'_, '_> {
             is_open_ended,
         };
         let mut source = SegmentSource::new(segments);
+        source.marks_pauses = self.marks_pauses;
         let mut pace = SealPace::of_address(budget.account(), caller_rights.is_door());
         let mut is_bulk = false;
         let mut sealed = Instant::now();
@@ -126,7 +128,8 @@ impl Stream<'_, '_> {
             }
             is_bulk = !is_open_ended || (!has_events && body.len() >= BULK_MIN);
             let is_full = body.len() == SEGMENT;
-            if !is_first && !is_full {
+            // Each pause takes a write to end, which bounds these seals.
+            if !source.take_pause() && !is_first && !is_full {
                 pace.charge(clock::monotonic());
             }
             // The first segment has a commit of its own, because the later entries name its index.

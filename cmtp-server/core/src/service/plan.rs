@@ -175,6 +175,8 @@ pub struct Handling {
     pub only_waits: bool,
     /// [EVT-4] Whether a stream's first layer is sealed even if no data has arrived yet.
     pub seals_head: bool,
+    /// Whether an empty chunk means that a stream can have no more until someone writes. The seal then does not wait.
+    pub marks_pauses: bool,
     /// [HTP-22] Whether the response to a write may be a stream.
     pub streams_writes: bool,
     /// Whether a stream may be read ahead of its caller, so that its segments share commits.

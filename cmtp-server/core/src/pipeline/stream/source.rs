@@ -25,11 +25,21 @@ pub(crate) struct SegmentSource {
     rest: Bytes,
     /// The end, which follows those bytes.
     end: Option<StreamEnd>,
+    /// Whether an empty chunk ends a segment.
+    pub(super) marks_pauses: bool,
+    is_paused: bool,
 }
 
 impl SegmentSource {
     pub(crate) fn new(segments: Segments) -> Self {
-        Self { segments, started: BytesMut::new(), rest: Bytes::new(), end: None }
+        Self {
+            segments,
+            started: BytesMut::new(),
+            rest: Bytes::new(),
+            end: None,
+            marks_pauses: false,
+            is_paused: false,
+        }
     }
 
     /// Returns whether all bytes that have arrived were taken.
@@ -49,10 +59,13 @@ impl SegmentSource {
         }
     }
 
-    /// Waits until `rest` has bytes, or the end has arrived.
+    /// Waits until `rest` has bytes, or a pause or the end has arrived.
     async fn next_chunk(&mut self) {
-        while self.rest.is_empty() && self.end.is_none() {
+        while self.rest.is_empty() && self.end.is_none() && !self.is_paused {
             match self.segments.next().await {
+                Some(Ok(chunk)) if chunk.is_empty() => {
+                    self.is_paused = self.marks_pauses && !self.started.is_empty();
+                }
                 Some(Ok(chunk)) => self.rest = chunk,
                 Some(Err(refusal)) if refusal.service_response.is_some() => {
                     self.end = Some(StreamEnd::Rejected(refusal));
@@ -81,7 +94,7 @@ impl SegmentSource {
         }
     }
 
-    /// Waits for a full segment. Only the stream's last one is shorter, or empty. Cancel safe.
+    /// Waits for a full segment. Only the last one before a pause or the end is shorter. Cancel safe.
     pub(crate) async fn whole_segment(&mut self) -> Bytes {
         loop {
             self.next_chunk().await;
@@ -94,7 +107,7 @@ impl SegmentSource {
                 self.started.reserve(SEGMENT - self.started.len());
             }
             self.started.extend_from_slice(&more);
-            if self.started.len() == SEGMENT || self.end.is_some() {
+            if self.started.len() == SEGMENT || self.end.is_some() || self.is_paused {
                 return self.take_started();
             }
         }
@@ -106,6 +119,11 @@ impl SegmentSource {
             short if short.len() < short.capacity() / 2 => Bytes::copy_from_slice(&short),
             body => body.freeze(),
         }
+    }
+
+    /// Returns whether a pause followed the segment that was just taken.
+    pub(super) fn take_pause(&mut self) -> bool {
+        mem::take(&mut self.is_paused)
     }
 
     /// Returns the end, once all bytes before it were taken.

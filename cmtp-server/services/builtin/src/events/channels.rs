@@ -123,6 +123,7 @@ impl Planner for Channels {
             false => Plan::stored(self),
         };
         plan.handling.seals_head = true;
+        plan.handling.marks_pauses = true;
         match implied::target(call) {
             Ok(implied) => plan.needs.implied = implied,
             Err(refusal) => plan.work = Err(refusal),

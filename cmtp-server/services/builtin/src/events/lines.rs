@@ -127,7 +127,9 @@ impl Lines {
                     }
                 };
                 let parts = more.map(|more| line::with_members(&line, &more));
-                Ok(stream::iter(parts.unwrap_or([line, Bytes::new()])).map(Ok))
+                // An empty chunk would mark a pause.
+                let count = if parts.is_some() { 2 } else { 1 };
+                Ok(stream::iter(parts.unwrap_or([line, Bytes::new()])).take(count).map(Ok))
             }
         });
         lines.try_flatten().boxed()
@@ -180,6 +182,11 @@ impl Event {
     /// Returns the placeholder for an erased event that was published at `time`.
     pub(super) fn erased(sequence: u64, time: u64) -> Self {
         Self { sequence, key: None, text: Text::Short(line::erased(sequence, time)), more: None }
+    }
+
+    /// Returns the mark after which a member can get nothing until it answers. It has no line.
+    pub(super) const fn pause() -> Self {
+        Self { sequence: 0, key: None, text: Text::Short(Bytes::new()), more: None }
     }
 
     /// Adds the members of a JSON object to the event's line.

@@ -54,14 +54,16 @@ impl Member {
         loop {
             // Each publication wakes all members, so a member with expensive polls polls less
             // often.
-            sleep_until(self.next_poll).await;
+            if self.next_poll > Instant::now() + MIN_PAUSE {
+                sleep_until(self.next_poll).await;
+            }
             self.signal.changes.mark_unchanged();
             let started = Instant::now();
             let Polled { events, retry_in } = self.poll().await?;
-            self.next_poll = Instant::now() + (started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE);
             if !events.is_empty() {
                 return Ok(Some((events, self)));
             }
+            self.next_poll = Instant::now() + (started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE);
             // The signal owns its sender, so this returns only on a change or after the delay.
             let changed = self.signal.changes.changed();
             let _either = tokio::time::timeout(retry_in.unwrap_or(Duration::MAX), changed).await;
@@ -124,6 +126,9 @@ impl Member {
             ahead.events.push_front(event);
             read += 1;
         }
+        if polled.events.len() == free {
+            polled.events.push(Event::pause());
+        }
         self.claims(|claims| claims.blocked_by = blocked_by);
         let due_in = queue.next_due().map(|due| Micros(due).since(now));
         polled.retry_in = polled.retry_in.into_iter().chain(due_in).min();
@@ -162,7 +167,9 @@ fn delivery(event: Event, pending: UnfinishedEvent, lost: Lost) -> Event {
 const MAX_READS: usize = 1024;
 /// Another group may return its part of the budget, and nothing signals that.
 const FULL_RETRY: Duration = Duration::from_secs(1);
-/// Pause after a poll, as a multiple of the poll's duration.
+/// Pause after a poll that found nothing, as a multiple of the poll's duration.
 const PAUSE_FACTOR: u32 = 4;
+/// A timer can't wait for less.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// Upper limit of that pause, because a slow poll may only have been waiting for the journal.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
