@@ -430,13 +430,21 @@ pub fn decrypted_messages(node: &Node) -> Vec<Vec<u8>> {
 /// # Panics
 /// If the journal can't be read.
 pub fn pieces(node: &Node) -> Vec<Record> {
+    commits(node).into_iter().flatten().collect()
+}
+
+/// Like [`pieces`], for each commit.
+///
+/// # Panics
+/// If the journal can't be read.
+pub fn commits(node: &Node) -> Vec<Vec<Record>> {
     let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();
-    let mut pieces = Vec::new();
+    let mut commits = Vec::new();
     loop {
         match journal.read().unwrap() {
-            Next::Commit(commit) => pieces.extend(commit.pieces),
+            Next::Commit(commit) => commits.push(commit.pieces),
             Next::FileEnd => {}
-            _ => return pieces,
+            _ => return commits,
         }
     }
 }

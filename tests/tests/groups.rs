@@ -2,6 +2,7 @@
 //! `cmtp-spec/spec/29-events.md`.
 
 mod backlog;
+mod commits;
 mod members;
 mod removal;
 

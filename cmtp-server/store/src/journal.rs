@@ -524,6 +524,12 @@ impl Journal {
         async move { Ok(recorded.await?.0) }
     }
 
+    /// Makes the segments of streams wait for the next [`Self::record_atomic`], and share its sync. Dropping the
+    /// result ends the wait. Other entries do not wait, and take those segments with them.
+    pub fn hold_segments(&self) -> impl Send + Sync + use<'_> {
+        self.batcher.hold_segments()
+    }
+
     /// Journals pieces atomically and in order, in one commit of mode `wal`.
     pub fn record_atomic(
         &self,

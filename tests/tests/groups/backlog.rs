@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 
 use super::orders;
 
-async fn publish(channel: &Channel, key: Option<&'static str>, count: u64) {
+pub(super) async fn publish(channel: &Channel, key: Option<&'static str>, count: u64) {
     let one = async |_| {
         let key = key.map(|key| Field::new("key", key).unwrap());
         let request = key.into_iter().fold(Request::new(orders("0xEW")).body("x"), Request::field);
@@ -19,7 +19,7 @@ async fn publish(channel: &Channel, key: Option<&'static str>, count: u64) {
     stream::iter(0..count).for_each_concurrent(64, one).await;
 }
 
-async fn next(events: &mut Events) -> u64 {
+pub(super) async fn next(events: &mut Events) -> u64 {
     events.next().await.unwrap().unwrap().sequence()
 }
 

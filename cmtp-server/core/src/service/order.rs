@@ -56,6 +56,9 @@ pub trait Command: Send + Sync {
         &[]
     }
 
+    /// Called when the write has joined a batch, which may still fail.
+    fn accepted(&self) {}
+
     /// Called with the index of the response's entry once it is durable.
     fn recorded(&self, _entry: u64) {}
 }
@@ -192,6 +195,7 @@ async fn decide(
         // Let all tasks that are ready queue their writes first, so that they join this batch.
         tokio::task::yield_now().await;
         let Some(journal) = journal.upgrade() else { return };
+        let _hold = journal.hold_segments();
         let mut batch = CommitBatch::default();
         let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
         while let Some(QueuedWrite { command, recheck, size, time: requested, decided }) = next {
@@ -211,6 +215,9 @@ async fn decide(
                 stale.push(decided);
             } else if !decided.is_closed() {
                 let was_set_back = view.was_set_back();
+                if reply.is_ok() {
+                    command.accepted();
+                }
                 let place = batch.add(command, rows);
                 // If the caller has just gone, this drops the slot and abandons the batch.
                 let _gone = decided.send(Ok(Decided { reply, time, was_set_back, place }));

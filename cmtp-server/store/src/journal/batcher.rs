@@ -47,6 +47,8 @@ pub(crate) struct Batcher {
 
 struct SubmissionQueue {
     pending: Vec<Submission>,
+    /// Whether segments wait for the next atomic submission.
+    holds_segments: bool,
     lease: Option<SigningLease>,
     time: u64,
     watermark: Watermark,
@@ -54,6 +56,9 @@ struct SubmissionQueue {
     writer: Option<Sender<JournalBatch>>,
     completions: CompletionSender,
 }
+
+/// Lets segments join a commit that is being prepared, until it is submitted or this is dropped.
+pub(crate) struct SegmentHold<'a>(&'a Batcher);
 
 impl Batcher {
     /// Creates a batcher and starts its tasks. `last_time` is the time of the journal's newest entry.
@@ -72,6 +77,7 @@ impl Batcher {
         let time = last_time;
         let queue = SubmissionQueue {
             pending,
+            holds_segments: false,
             lease: None,
             time,
             watermark: Watermark::default(),
@@ -89,14 +95,21 @@ impl Batcher {
         }
         let limit =
             if submission.mode == JournalMode::WAL { BATCH_SIZE_SYNCED } else { BATCH_SIZE };
+        let is_segment = submission.entry.entry_type == EntryType::SEGMENT;
         queue.pending.push(submission);
-        match queue.pending.len() {
-            1 => self.submitted.notify_one(),
+        let pending = queue.pending.len();
+        if pending >= limit {
             // Let the writer start on these while more arrive.
-            pending if pending >= limit => drop(queue.flush(None)),
-            _ => {}
+            queue.flush(None);
+        } else if (queue.holds_segments && !is_segment) || (!queue.holds_segments && pending == 1) {
+            self.submitted.notify_one();
         }
         Ok(())
+    }
+
+    pub(crate) fn hold_segments(&self) -> SegmentHold<'_> {
+        self.queue.lock().holds_segments = true;
+        SegmentHold(self)
     }
 
     /// Queues submissions to be journalled atomically and in order. Fails once the journal is
@@ -104,6 +117,7 @@ impl Batcher {
     pub(crate) fn submit_atomic(&self, submissions: Vec<Submission>) -> Result<(), JournalError> {
         let mut queue = self.queue.lock();
         queue.pending.extend(submissions);
+        queue.holds_segments = false;
         // The submitter has already batched them, so don't wait for more.
         if queue.flush(None) { Ok(()) } else { Err(JournalError::Failed) }
     }
@@ -150,6 +164,15 @@ impl Batcher {
     /// Returns whether the journal is still open.
     pub(crate) fn is_open(&self) -> bool {
         self.queue.lock().writer.is_some()
+    }
+}
+
+impl Drop for SegmentHold<'_> {
+    fn drop(&mut self) {
+        let mut queue = self.0.queue.lock();
+        if std::mem::take(&mut queue.holds_segments) && !queue.pending.is_empty() {
+            self.0.submitted.notify_one();
+        }
     }
 }
 

@@ -94,6 +94,14 @@ impl Command for GroupCommand {
         Ok(Decision { reply: Reply::ok("application/json", body), rows })
     }
 
+    fn accepted(&self) {
+        if let GroupAction::Ack(events) = &self.action
+            && self.groups.registry.claims(&self.group, |claims| claims.acknowledge(events))
+        {
+            self.groups.store.changed(&self.group.channel);
+        }
+    }
+
     fn recorded(&self, _entry: u64) {
         self.groups.registry.claims(&self.group, |claims| match &self.action {
             GroupAction::Ack(events) | GroupAction::Nack(events, _) | GroupAction::Bury(events) => {

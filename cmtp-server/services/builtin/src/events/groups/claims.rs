@@ -44,6 +44,10 @@ pub(super) enum Changes {
 struct Claim {
     member: u64,
     is_started: bool,
+    /// Whether its member takes one event at a time.
+    is_single: bool,
+    /// Whether such a member's `ack` is on its way to the journal.
+    is_acknowledged: bool,
     /// A claim from before a seek does not count toward limits. It only withholds the event from
     /// other members.
     is_before_seek: bool,
@@ -74,18 +78,41 @@ impl Claims {
             .min(MAX_IN_FLIGHT.saturating_sub(self.in_flight()))
     }
 
+    /// [GRP-15] Returns a member's only event, if the member may get the next one because it has acknowledged that.
+    pub(super) fn acknowledged(&self, membership: Membership) -> Option<u64> {
+        let mut own = self.held.iter().filter(|(_, it)| it.member == membership.member);
+        let (sequence, claim) = own.next()?;
+        let is_next_free = claim.is_acknowledged && own.next().is_none();
+        (is_next_free && self.in_flight() < MAX_IN_FLIGHT).then_some(*sequence)
+    }
+
+    /// Records an `ack` that is not durable yet. Returns whether a member may now get another event.
+    pub(super) fn acknowledge(&mut self, events: &[u64]) -> bool {
+        let [sequence] = events else { return false };
+        let Some(claim) = self.held.get_mut(sequence) else { return false };
+        claim.is_acknowledged = claim.is_single;
+        claim.is_acknowledged
+    }
+
     /// Claims an event for a member. Returns `None` if it is held, or has changed since
     /// [`Claims::take_changes`].
     pub(super) fn claim(
         &mut self,
-        Membership { member, .. }: Membership,
+        Membership { member, concurrency }: Membership,
         sequence: u64,
     ) -> Option<Lost> {
         let is_held = |claim: &Claim| !claim.is_before_seek || claim.member != member;
         if self.held.get(&sequence).is_some_and(is_held) || self.changes.contains(sequence) {
             return None;
         }
-        self.held.insert(sequence, Claim { member, is_started: false, is_before_seek: false });
+        let claim = Claim {
+            member,
+            is_started: false,
+            is_single: concurrency == 1,
+            is_acknowledged: false,
+            is_before_seek: false,
+        };
+        self.held.insert(sequence, claim);
         self.delivered = self.delivered.max(sequence);
         Some(self.lost.get(&sequence).copied().unwrap_or_default())
     }
@@ -180,6 +207,21 @@ mod tests {
         claims.leave(first);
         assert_eq!(claims.claim(second, 1), Some(Lost { count: 1, is_abandoned: false }));
         assert_eq!(claims.claim(second, 3), Some(Lost { count: 1, is_abandoned: true }));
+    }
+
+    #[test]
+    fn an_ack_that_is_not_durable_allows_one_more_event_and_frees_none() {
+        // [GRP-15]
+        let mut claims = Claims::default();
+        let member = claims.join(1);
+        let other = claims.join(1);
+        claims.claim(member, 1);
+        assert_eq!(claims.acknowledged(member), None);
+        assert!(claims.acknowledge(&[1]));
+        assert_eq!((claims.acknowledged(member), claims.claim(other, 1)), (Some(1), None));
+        claims.claim(member, 2);
+        claims.acknowledge(&[2]);
+        assert_eq!((claims.acknowledged(member), claims.free(member)), (None, 0));
     }
 
     #[test]

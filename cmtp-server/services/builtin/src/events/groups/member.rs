@@ -74,7 +74,9 @@ impl Member {
     /// offer.
     async fn poll(&self) -> Result<Polled, Refusal> {
         let mut queue = self.queue.lock().await;
+        let acknowledged = self.claims(|claims| claims.acknowledged(self.membership));
         let free = self.claims(|claims| claims.free(self.membership));
+        let free = free.max(acknowledged.is_some().into());
         let pause = self.groups.registry.pause(&self.group);
         let mut polled = Polled { events: Vec::new(), retry_in: pause };
         if free == 0 || pause.is_some() {
@@ -92,10 +94,15 @@ impl Member {
         let changes = self.claims(Claims::take_changes);
         queue.update(changes, expired, &|from| Ok(unfinished(from, 1)?.pop()))?;
 
-        let (mut ahead, mut unread) = (ReadAhead::new(free), Vec::new().into_iter());
+        let (mut ahead, mut unread) =
+            (ReadAhead::new(free.max(READ_AHEAD)), Vec::new().into_iter());
         let (mut offered, mut bytes, mut read, mut blocked_by) = (0, 0, 0, None);
         let now = clock::monotonic();
         while polled.events.len() < free && bytes < SEGMENT {
+            // The next event waits until that `ack` is durable, and no later one must overtake it.
+            if acknowledged.is_some_and(|it| queue.has_backlog(it)) {
+                break;
+            }
             if let Some(pending) = queue.next_ready(offered, now) {
                 offered = pending.sequence;
                 if let Some(lost) = self.claims(|claims| claims.claim(self.membership, offered)) {
@@ -111,8 +118,8 @@ impl Member {
             }
             if unread.as_slice().is_empty() {
                 // A backlog is read in pages that double in size.
-                ahead.count = free.max(read);
-                unread = unfinished(queue.end() + 1, ahead.count)?.into_iter();
+                ahead.count = ahead.count.max(read);
+                unread = unfinished(queue.end() + 1, free.max(read))?.into_iter();
             }
             let Some(pending) = unread.next() else { break };
             if !queue.reserve() {
@@ -140,7 +147,12 @@ impl Member {
     }
 
     async fn event(&self, sequence: u64, ahead: &mut ReadAhead) -> Result<Event, Refusal> {
-        self.groups.event(&self.group.channel, sequence, ahead, &self.account).await
+        let channel = &self.group.channel;
+        if let Ok(event) = self.groups.event(channel, sequence, ahead, &self.account).await {
+            return Ok(event);
+        }
+        // The damage may be in a later event.
+        self.groups.event(channel, sequence, &mut ReadAhead::new(1), &self.account).await
     }
 }
 
@@ -165,6 +177,8 @@ fn delivery(event: Event, pending: UnfinishedEvent, lost: Lost) -> Event {
 
 /// Maximum number of events that one poll adds to the queue.
 const MAX_READS: usize = 1024;
+/// Least number of events in a read. A delivery shares the commit of an `ack` only if its event is in the cache.
+const READ_AHEAD: usize = 32;
 /// Another group may return its part of the budget, and nothing signals that.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 /// Pause after a poll that found nothing, as a multiple of the poll's duration.

@@ -68,6 +68,12 @@ impl Queue {
         self.heads.keys().next().copied()
     }
 
+    /// Returns whether later events wait for this one, because they have its key.
+    pub(super) fn has_backlog(&self, sequence: u64) -> bool {
+        let key = self.heads.get(&sequence).and_then(|head| head.key);
+        key.and_then(|key| self.backlogs.get(&key)).is_some_and(|runs| !runs.is_empty())
+    }
+
     /// Reserves capacity for one more event. Returns `false` if the queue is full.
     pub(super) fn reserve(&mut self) -> bool {
         let needed = self.len() / BLOCK;
