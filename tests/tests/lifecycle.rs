@@ -3,13 +3,16 @@
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use bytes::BytesMut;
-use cmtp_codec::{Frame, FrameReader, SigningKey};
+use bytes::{Bytes, BytesMut};
+use cmtp_codec::{Frame, FrameReader, Layer, SigningKey};
 use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
-use cmtp_tests::{ACCESS_LOG, Home, NatsServer, Node, OutputExt, binary, root, round_trip, until};
+use cmtp_tests::{
+    ACCESS_LOG, Home, NatsServer, Node, OutputExt, assert_has, binary, root, round_trip, until,
+};
 use futures::StreamExt;
+use quinn::RecvStream;
 
 fn key() -> SigningKey {
     SigningKey::from_seed(&[5; 32]).unwrap()
@@ -168,6 +171,62 @@ async fn a_stream_is_cut_when_the_node_stops() {
     assert_eq!(wire.close_code().await, Some(CloseCode::NO_ERROR));
     assert_eq!(node.wait().code(), Some(0));
 }
+
+/// Starts a node that logs the steps of its stop.
+fn start_with_log() -> Node {
+    Node::start_wrapped("", &["env", "RUST_LOG=info"])
+}
+
+/// Requests an echo that exceeds the client's window, and reads only its first byte.
+async fn begin_large_echo(node: &Node, wire: &Wire) -> (Layer, Bytes, RecvStream) {
+    let token = Forge::new(node, key().public()).token();
+    let origin = wire.origin(&key(), "0xS:echo").with_body(salt(), vec![7; 2_000_000]);
+    let origin = signed(origin, &key());
+    let mut recv = wire.send(&[wire.auth(&token, &key())], &origin).await;
+    let first = recv.read_chunk(1, true).await.unwrap().unwrap().bytes;
+    (origin, first, recv)
+}
+
+#[tokio::test]
+async fn a_stop_gives_up_on_a_silent_client() {
+    // [QUI-32]
+    for is_in_call in [false, true] {
+        let mut node = start_with_log();
+        let wire = Wire::connect(&node).await;
+        let _stream = if is_in_call {
+            begin_large_echo(&node, &wire).await.2
+        } else {
+            let token = Forge::new(&node, key().public()).token();
+            let origin = signed(wire.origin(&key(), "0xS:time:ticks"), &key());
+            let mut recv = wire.send(&[wire.auth(&token, &key())], &origin).await;
+            recv.read_chunk(1, true).await.unwrap().unwrap();
+            recv
+        };
+        // This blocks the thread of the client, which therefore sends nothing.
+        node.stop();
+        assert_has(&node.log(), &[SILENT, "all requests have finished"]);
+    }
+}
+
+#[tokio::test]
+async fn a_stop_waits_for_a_live_client_that_does_not_read() {
+    // [QUI-32]
+    let mut node = start_with_log();
+    let mut wire = Wire::connect(&node).await;
+    let (origin, first, recv) = begin_large_echo(&node, &wire).await;
+    node.signal("TERM");
+    // More than a silent client gets.
+    for _ in 0..22 {
+        assert_eq!(wire.goaway().await, 4);
+    }
+    let answer = wire.read_answer_from(first, recv, &origin).await.answer();
+    assert_eq!(answer.status(), Status::OK);
+    assert_eq!(wire.close_code().await, Some(CloseCode::NO_ERROR));
+    assert_eq!(node.wait().code(), Some(0));
+    node.assert_log_lacks(SILENT);
+}
+
+const SILENT: &str = "the stop has not waited for a client that is silent";
 
 #[tokio::test]
 async fn a_reload_keeps_connections_and_a_bad_file_changes_nothing() {

@@ -144,8 +144,9 @@ fn clean_restart(node: &mut Node) {
 
 #[tokio::test]
 async fn after_any_stop_a_group_waits_for_the_member_that_has_not_noticed() {
-    // [GRP-14]
-    let cases: [&[Restart]; 3] = [&[hurried_restart], &[crash, crash], &[crash, clean_restart]];
+    // [GRP-14] [QUI-32]
+    let cases: [&[Restart]; 4] =
+        [&[clean_restart], &[hurried_restart], &[crash, crash], &[crash, clean_restart]];
     for (case, restarts) in cases.into_iter().enumerate() {
         let mut scene = Scene::on(Node::start_wrapped("", &["env", "RUST_LOG=info"]));
         scene.says("pub", &["tea"]);

@@ -31,6 +31,8 @@ mod proxy;
 #[cfg_attr(target_arch = "wasm32", path = "runtime/browser.rs")]
 pub mod runtime;
 #[cfg(feature = "quic")]
+mod silence;
+#[cfg(feature = "quic")]
 mod stream_type;
 pub mod text;
 #[cfg(feature = "tls")]
@@ -54,6 +56,8 @@ pub use crate::journal_lock::hold_records;
 pub use crate::local_mark::LocalMark;
 #[cfg(feature = "proxy")]
 pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
+#[cfg(feature = "quic")]
+pub use crate::silence::Silence;
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
 #[cfg(feature = "quic")]

@@ -33,11 +33,12 @@ pub struct Traffic {
     serves: AtomicBool,
     /// [FLT-14] True while only the operator is served, because the node's fleet could retire it.
     pub awaits_fleet: AtomicBool,
+    /// [QUI-32] True once the stop has given up on a silent client, which may still be alive.
+    pub has_dropped_peer: AtomicBool,
 }
 
 impl Default for Traffic {
     fn default() -> Self {
-        let serves = AtomicBool::new(true);
         Self {
             delay: watch::Sender::new(None),
             stopping: CancellationToken::new(),
@@ -47,8 +48,9 @@ impl Default for Traffic {
             http_calls: TaskTracker::new(),
             stop_began: OnceLock::new(),
             exchanges: TaskTracker::new(),
-            serves,
+            serves: AtomicBool::new(true),
             awaits_fleet: AtomicBool::new(false),
+            has_dropped_peer: AtomicBool::new(false),
         }
     }
 }

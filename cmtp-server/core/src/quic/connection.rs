@@ -5,10 +5,11 @@ use std::future::poll_fn;
 use std::iter;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use cmtp_base::{StreamTypeError, read_stream_type};
+use cmtp_base::{Silence, StreamTypeError, read_stream_type};
 use cmtp_codec::log::Growth;
 use cmtp_codec::{Frame, FrameReader};
 use cmtp_server_store::clock::now;
@@ -91,6 +92,7 @@ pub async fn serve(
     let mut exchanges = FuturesUnordered::new();
     // An idle connection runs no timer.
     let mut is_busy = false;
+    let mut silence = Silence::default();
     let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -98,7 +100,6 @@ pub async fn serve(
             biased;
             () = pipeline.traffic.draining(), if !streams.are_ending() => {
                 sweeps.reset_immediately();
-                // [QUI-24] Sent once, so no later one carries a larger id.
                 if !send_control(&mut control, Frame::Goaway(streams.end()), &mut exchanges).await {
                     break;
                 }
@@ -128,9 +129,18 @@ pub async fn serve(
                 if let Some(code) = state.close_code(&pipeline.limits) {
                     close(&connection, code);
                 }
-                if streams.are_ending() {
-                    // A draining node is waiting for these responses.
-                    sweeps.reset_after(SWEEP_INTERVAL_DRAINING);
+                // A draining node is waiting for these responses.
+                let Some(id) = streams.first_rejected.filter(|_| is_busy) else { continue };
+                sweeps.reset_after(SWEEP_INTERVAL_DRAINING);
+                let Some(rounds) = silence.check(&connection) else { continue };
+                // [QUI-32] A live client acknowledges each GOAWAY, even if it reads no response.
+                if rounds > if exchanges.is_empty() { SILENT_ROUNDS } else { SILENT_ROUNDS_IN_CALL } {
+                    pipeline.traffic.has_dropped_peer.store(true, Ordering::Release);
+                    close(&connection, CloseCode::NO_ERROR);
+                }
+                // [QUI-24] The same id each time.
+                if !send_control(&mut control, Frame::Goaway(id), &mut exchanges).await {
+                    break;
                 }
                 continue;
             }
@@ -366,5 +376,9 @@ const CONTROL_READ_MAX: usize = 4096;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The same interval while the node drains.
 const SWEEP_INTERVAL_DRAINING: Duration = Duration::from_millis(5);
+/// The unanswered GOAWAY frames after which a draining node gives up: about a second.
+const SILENT_ROUNDS: u32 = 4;
+/// The same while a response is incomplete, so that a call survives a short outage.
+const SILENT_ROUNDS_IN_CALL: u32 = 20;
 /// RFC 9000 section 2.1: the two low bits of a stream id give its kind, and are 0 for requests.
 const REQUEST_ID_STEP: u64 = 4;

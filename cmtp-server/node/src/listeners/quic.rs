@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aws_lc_rs::{hkdf, hmac, rand};
@@ -218,7 +219,10 @@ impl Listener {
         let traffic = &self.node.pipeline().traffic;
         traffic.delay_stop(self.node.stop_delay()).await;
         let left = traffic.drain(timeout).await;
-        if left == 0 {
+        if traffic.has_dropped_peer.load(Ordering::Acquire) {
+            // [GRP-14] It may be a group's member that still runs its jobs.
+            tracing::info!("the stop has not waited for a client that is silent");
+        } else if left == 0 {
             self.node.forget_stream_ends();
         }
         left
