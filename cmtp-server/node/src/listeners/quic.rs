@@ -228,10 +228,12 @@ impl Listener {
         left
     }
 
-    /// Closes all connections and the node's tunnels, and waits until the peers have been notified.
+    /// Closes all connections and the node's tunnels, and gives the peers a moment to learn of it.
     pub async fn close(&self) {
         close_now(self);
-        tokio::join!(self.endpoint.wait_idle(), self.node.tunnels.close());
+        // A connection stays for three of its round trips, whose length its client controls.
+        let idle = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle());
+        let _slow_ones_remain = tokio::join!(idle, self.node.tunnels.close());
     }
 }
 
@@ -454,6 +456,8 @@ fn transport_config(node: &Node, kind: Transport) -> TransportConfig {
     transport
 }
 
+/// Time for the close of the connections to leave.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// One token for the next connection, which in turn gets another.
 const ADDRESS_TOKENS: u32 = 1;

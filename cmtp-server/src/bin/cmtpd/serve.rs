@@ -26,6 +26,7 @@ use cmtp_server_core::config::withhold_at_added_apis;
 use cmtp_server_core::telemetry::Spans;
 use cmtp_server_node::archive::{ArchiveState, check_identity, compare_with_archive};
 use cmtp_spec::limits;
+use futures::future::join_all;
 use jiff::Timestamp;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -413,10 +414,9 @@ async fn serve(options: Serve, inherited: Inherited, gateway: &Handle) -> anyhow
             () = signals.stop() => tracing::warn!("second stop signal: cancelling the requests in flight"),
         }
     }
-    for thread in &others {
-        thread.listener.close().await;
-    }
-    listener.close().await;
+    // All at once, so that their deadlines do not add up.
+    let closing = others.iter().map(|thread| thread.listener.close());
+    tokio::join!(join_all(closing), listener.close());
     others.into_iter().for_each(ListenerThread::join);
     running.iter().for_each(tokio::task::JoinHandle::abort);
     maintenance.abort();
