@@ -22,23 +22,26 @@ pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
 }
 
 pub(super) fn write_zeros(file: &File, bytes: Range<u64>) -> io::Result<()> {
-    write_zeros_in_steps(file, bytes, ZEROS as u64)
+    write_zeros_in_steps(file, bytes, STEP_MIN)
 }
 
 /// Like [`write_zeros`], with one sync for about every `step` bytes.
 pub(super) fn write_zeros_in_steps(file: &File, bytes: Range<u64>, step: u64) -> io::Result<()> {
-    let mut synced = bytes.start;
-    let zeros = vec![0; ZEROS];
+    let step = step.max(1).next_multiple_of(STEP_MIN);
     let mut at = bytes.start;
     while at < bytes.end {
-        let mut rest = zeros.as_slice();
-        rest = &rest[..usize::try_from(bytes.end - at).unwrap_or(ZEROS).min(ZEROS)];
-        file.write_all_at(rest, at)?;
-        at += rest.len() as u64;
-        if at - synced >= step || at == bytes.end {
-            file.sync_data()?;
-            synced = at;
-        }
+        let end = bytes.end.min(at.saturating_add(step));
+        fill(file, at..end)?;
+        file.sync_data()?;
+        at = end;
+    }
+    Ok(())
+}
+
+fn fill(file: &impl FileExt, bytes: Range<u64>) -> io::Result<()> {
+    for at in bytes.clone().step_by(ZEROS.len()) {
+        let length = usize::try_from(bytes.end - at).unwrap_or(usize::MAX).min(ZEROS.len());
+        file.write_all_at(&ZEROS[..length], at)?;
     }
     Ok(())
 }
@@ -65,4 +68,37 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-const ZEROS: usize = 1 << 20;
+/// The fewest zeros between two syncs.
+const STEP_MIN: u64 = 1 << 20;
+/// Small, because Linux may cache each write as one unit, all of which a later commit makes dirty.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// The offset and the length of each write.
+    #[derive(Default)]
+    struct Writes(RefCell<Vec<(u64, usize)>>);
+
+    impl FileExt for Writes {
+        fn read_at(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<usize> {
+            Ok(0)
+        }
+
+        fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+            self.0.borrow_mut().push((offset, bytes.len()));
+            Ok(bytes.len())
+        }
+    }
+
+    #[test]
+    fn zeros_cover_their_range_in_small_writes() {
+        let writes = Writes::default();
+        fill(&writes, 10..40_000).unwrap();
+        assert_eq!(writes.0.take(), [(10, 16_384), (16_394, 16_384), (32_778, 7_222)]);
+    }
+}
