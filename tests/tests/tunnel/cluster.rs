@@ -58,4 +58,9 @@ async fn only_a_leader_with_its_lease_uses_a_tunnel() {
     call.env(TRANSPORT, "tcp");
     until("the client finds the new leader", async || call.output().unwrap().status.success())
         .await;
+    for id in followers {
+        let log = cluster[id].log();
+        let is_about_leading = |line: &&str| line.contains("does not lead its cluster");
+        assert!(!log.lines().filter(is_about_leading).any(|it| it.contains("WARN")), "{log}");
+    }
 }

@@ -101,6 +101,8 @@ pub struct Frontend {
     pub(super) certificates: Arc<Certificates>,
     pub(super) metrics: Metrics,
     pub(super) errors: ErrorLog,
+    /// The rejections that are part of normal operation.
+    expected: ErrorLog,
     strangers: Strangers,
     backlog: Backlog,
     /// Whether file descriptors are left to a journal in this process.
@@ -139,6 +141,7 @@ impl Frontend {
             certificates,
             metrics: Metrics::default(),
             errors: ErrorLog::new(|line| tracing::warn!("{line}")),
+            expected: ErrorLog::new(|line| tracing::debug!("{line}")),
             strangers: Strangers::default(),
             backlog: Backlog::default(),
             spares_descriptors: false,
@@ -228,13 +231,19 @@ impl Frontend {
             resource: None,
         };
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+        let mut errors = &self.errors;
         let site = match header {
             // [DOR-39] If calls worked, nobody would notice that clients can send a header of their own.
             Some(Header::Missing) => Err(no_proxy_header(client.ip)),
             // The connection is older than the reload that has ended plain HTTP.
             _ if !has_tls && !self.certificates.is_plain() => Err(needs_tls()),
             _ if request.uri().path() == binding::TUNNEL_PATH => {
-                self.sites.find_node(host).map(Destination::Tunnel)
+                let node = self.sites.find_node(host);
+                // [TUN-17] A client tries every member to find the leader.
+                if node.as_ref().is_err_and(|it| it.status() == StatusCode::SERVICE_UNAVAILABLE) {
+                    errors = &self.expected;
+                }
+                node.map(Destination::Tunnel)
             }
             _ => self.sites.find(host).map(Destination::Site),
         };
@@ -267,7 +276,7 @@ impl Frontend {
         measured.finish(status);
         access_log::set_result(&mut line, &result);
         let is_rejected = result.is_err();
-        let mut response = respond(&responder, &self.errors, result);
+        let mut response = respond(&responder, errors, result);
         if let Some(tunnel) = opened.filter(|_| !is_rejected) {
             handover.put(tunnel, line);
             return response;
