@@ -247,7 +247,7 @@ fn call_frees_its_connection_slot_on_exit() {
     let mut held: Vec<_> = (0..2).map(|_| begin(&fixture, "0xS:time:ticks", &[])).collect();
     let _out: Vec<_> = held.iter_mut().map(first_line).collect();
     let (exit, _, said) = call(&fixture, "0xS:echo", &[]);
-    assert!(exit == 3 && said.contains("accepts no more connections from this address"), "{said}");
+    assert!(exit == 3 && said.contains("This address may have too many connections"), "{said}");
     assert!(said.contains("connections-per-address-max"), "{said}");
     for call in &mut held {
         call.kill().unwrap();

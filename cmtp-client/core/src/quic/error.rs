@@ -45,11 +45,10 @@ pub enum ConnectError {
     /// The node rejected the connection. QUIC gives no reason: the node is a cluster without a
     /// leader, is stopping, or is at its connection limit, in total or for the caller's address.
     #[error(
-        "the node rejected the connection. If it is a cluster, it may have no leader: check that a \
-         majority of its members is running (cmtpd cluster status). Otherwise it is stopping, or \
-         accepts no more connections from this address for now: all callers at one address share a \
-         limit ({} by default, connections-per-address-max under [limits]), and many invalid \
-         tokens block an address for a while; close some connections and retry",
+        "the node rejected the connection. This address may have too many connections, so close some \
+         and retry: its callers share a limit ({} by default, connections-per-address-max under \
+         [limits]). Otherwise the node is stopping or full, has blocked the address for a while \
+         after many invalid tokens, or is a cluster that has no leader (cmtpd cluster status)",
         limits::CONNECTIONS_PER_ADDRESS_MAX
     )]
     Refused,
