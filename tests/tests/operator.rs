@@ -52,6 +52,18 @@ async fn node_without_http_reports_its_status() {
 }
 
 #[test]
+fn status_makes_one_request() {
+    let node = Node::start("");
+    let total = || status(&node)["requests"]["total"].as_u64().unwrap();
+    // The node's own session also makes requests.
+    let is_one = |_| {
+        let before = total();
+        total() == before + 1
+    };
+    assert!((0..5).any(is_one));
+}
+
+#[test]
 fn status_is_operator_only_and_bypasses_the_journal() {
     // [NKY-15]
     let node = Node::start(

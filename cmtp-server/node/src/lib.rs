@@ -248,7 +248,7 @@ impl Node {
         keep_pruned(&self.pipeline.ledger.journal, &self.data, rules, storage, warn, repair).await;
     }
 
-    /// Maintains the table of writes once a second. Never returns.
+    /// Maintains the table of writes and the current request rate once a second. Never returns.
     ///
     /// If the journal could not accept a write's outcome, this records the outcome as unknown once
     /// the journal recovers. It also forgets writes whose ids have expired.
@@ -260,6 +260,7 @@ impl Node {
         let mut resumed = JoinSet::new();
         loop {
             every.tick().await;
+            self.monitor.sample_load();
             while resumed.try_join_next().is_some() {}
             for (claimed, intent) in self.pipeline.ledger.close_unclosed().await {
                 let pipeline = Arc::clone(&self.pipeline);

@@ -1,10 +1,12 @@
 //! Health and metrics, as reported by `/healthz`, `/metrics` and `cmtpd status`.
 
+mod load;
 mod peers;
 
 use std::path::absolute;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, PolicyFiles};
@@ -23,6 +25,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::sync::watch;
 
+use self::load::Load;
 use crate::epoch::Standby;
 use crate::reload::clock_warning;
 use crate::routes::RouteServices;
@@ -34,6 +37,7 @@ pub struct Monitor {
     pipeline: Arc<Pipeline>,
     route_services: watch::Receiver<Arc<RouteServices>>,
     counters: Counters,
+    load: Load,
     pub(super) warnings: Warnings,
     /// Whether entries are published to JetStream.
     publishes: bool,
@@ -90,6 +94,7 @@ impl Monitor {
             pipeline,
             route_services,
             counters,
+            load: Load::default(),
             warnings,
             publishes,
             witnesses,
@@ -103,13 +108,20 @@ impl Monitor {
 
     /// Returns the full status report for the operator.
     pub(super) fn status(&self) -> NodeStatus {
+        let responses = self.pipeline.metrics.responses();
         NodeStatus {
+            requests_per_minute: Some(self.load.query(Instant::now(), responses)),
             trouble: self.trouble(),
             warnings: self.warnings(),
             metrics: self.metrics_text(),
             peers: self.peers(),
             settings: self.settings(),
         }
+    }
+
+    /// Updates the current rate of requests. Call it once a second.
+    pub(super) fn sample_load(&self) {
+        self.load.sample(Instant::now(), self.pipeline.metrics.responses());
     }
 
     fn route_services(&self) -> Arc<RouteServices> {

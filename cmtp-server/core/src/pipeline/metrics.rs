@@ -99,6 +99,11 @@ impl RequestMetrics {
         self.seconds.observe(took.as_secs_f64());
     }
 
+    /// Returns the number of responses so far.
+    pub fn responses(&self) -> u64 {
+        self.counters.iter().flatten().filter_map(OnceLock::get).map(Counter::get).sum()
+    }
+
     /// Records `count` rejections without an accepted token.
     pub fn record_rejections(&self, reason: String, count: u64) {
         self.refusals.get_or_create(&RejectionLabels { reason }).inc_by(count);

@@ -35,6 +35,8 @@ pub struct NodeStatus {
     pub warnings: Vec<String>,
     /// Metrics in the OpenMetrics 1.0 text format.
     pub metrics: String,
+    /// The rate of requests in the last one or two seconds, if the node measures it.
+    pub requests_per_minute: Option<u64>,
     /// The peers, in the order of their names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<PeerStatus>,

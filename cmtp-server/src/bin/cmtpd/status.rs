@@ -5,9 +5,7 @@ mod screen;
 mod snapshot;
 mod usage;
 
-use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use cmtp_codec::Fqmn;
@@ -17,15 +15,13 @@ use cmtp_spec::binding;
 use crate::data::Data;
 use crate::operator::{self, Operator, QUERY_TIMEOUT};
 use crate::output::Output;
-use crate::status::samples::Samples;
 use crate::status::snapshot::Snapshot;
 use crate::terminal::note;
 
 /// Show the status of a running node.
 ///
 /// Reports health, load, journal, disk, transparency log, keys, NATS and peers. It queries the
-/// node over QUIC with the keys in the data directory, so the node needs no --http. It takes one
-/// second, to measure the current request rate.
+/// node over QUIC with the keys in the data directory, so the node needs no --http.
 ///
 ///   cmtpd status
 ///   cmtpd status --json | jq .disk
@@ -47,9 +43,9 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let directory = self.data.directory()?;
-        let snapshot =
-            operator::query(&directory, async |operator| read(&directory, operator).await)?;
-        let Some(snapshot) = snapshot else { return Ok(ExitCode::from(operator::NO_NODE)) };
+        let status = operator::query(&directory, fetch)?;
+        let Some(status) = status else { return Ok(ExitCode::from(operator::NO_NODE)) };
+        let snapshot = Snapshot::new(&directory, status)?;
         self.output.print(&snapshot, screen::text(&snapshot))?;
         let Some(trouble) = &snapshot.trouble else { return Ok(ExitCode::SUCCESS) };
         note(format_args!("the node is rejecting requests: {trouble}"));
@@ -57,17 +53,7 @@ impl Status {
     }
 }
 
-/// Queries the node twice. The difference between the counters gives the current request rate.
-async fn read(data: &Path, operator: &Operator) -> anyhow::Result<Snapshot> {
-    let (before, started) = (fetch(operator).await?, Instant::now());
-    tokio::time::sleep(SAMPLE_INTERVAL).await;
-    let (status, elapsed) = (fetch(operator).await?, started.elapsed());
-    Snapshot::new(data, status, &Samples::read(&before.metrics), elapsed)
-}
-
 pub(crate) async fn fetch(operator: &Operator) -> anyhow::Result<NodeStatus> {
     let response = operator.call(Fqmn::parse(binding::NODE_STATUS)?, QUERY_TIMEOUT).await?;
     Ok(serde_json::from_slice(&response)?)
 }
-
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -55,13 +55,9 @@ fn requests(requests: &Requests) -> Vec<(&'static str, String)> {
     let Requests { in_flight, total, by_status, per_second, per_second_now, p50, p99 } = requests;
     let by_status: Vec<_> =
         by_status.iter().map(|(status, count)| format!("{status} {count}")).collect();
+    let now = per_second_now.map(|rate| format!("{rate:.1}/s now, ")).unwrap_or_default();
     let mut rows = vec![
-        (
-            "requests",
-            format!(
-                "{total}, {per_second:.1}/s on average; {per_second_now:.1}/s now, {in_flight} in flight"
-            ),
-        ),
+        ("requests", format!("{total}, {per_second:.1}/s on average; {now}{in_flight} in flight")),
         ("by status", by_status.join(", ")),
     ];
     if let (Some(p50), Some(p99)) = (p50, p99) {

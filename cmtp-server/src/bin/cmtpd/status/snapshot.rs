@@ -47,7 +47,7 @@ pub(crate) struct Snapshot {
     pub(crate) peers: Vec<PeerStatus>,
 }
 
-/// Request statistics since the node started, and for the last second.
+/// Request statistics since the node started, and the current rate.
 #[derive(Debug, Serialize)]
 pub(crate) struct Requests {
     pub(crate) in_flight: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Requests {
     /// Counts by status class, such as `2xx`.
     pub(crate) by_status: BTreeMap<String, u64>,
     pub(crate) per_second: f64,
-    pub(crate) per_second_now: f64,
+    pub(crate) per_second_now: Option<f64>,
     /// Median latency in seconds.
     pub(crate) p50: Option<f64>,
     pub(crate) p99: Option<f64>,
@@ -110,13 +110,7 @@ pub(crate) struct Bus {
 }
 
 impl Snapshot {
-    /// Builds a snapshot. `before` has the metrics of an earlier query, `elapsed` ago.
-    pub(crate) fn new(
-        data: &Path,
-        status: NodeStatus,
-        before: &Samples<'_>,
-        elapsed: Duration,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn new(data: &Path, status: NodeStatus) -> anyhow::Result<Self> {
         let samples = Samples::read(&status.metrics);
         let count = |name: &str| samples.count(name).unwrap_or_default();
         let (started, now) = (count("cmtpd_start_time_seconds"), seconds(UNIX_EPOCH.elapsed()));
@@ -135,7 +129,11 @@ impl Snapshot {
             now,
             // Exclude this command's own connection.
             connections: count("cmtpd_connections").saturating_sub(1),
-            requests: Requests::new(&samples, before, elapsed, now.saturating_sub(started)),
+            requests: Requests::new(
+                &samples,
+                status.requests_per_minute,
+                now.saturating_sub(started),
+            ),
             unshared: unshared(&samples),
             journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
@@ -181,12 +179,9 @@ fn unshared(samples: &Samples<'_>) -> BTreeMap<String, u64> {
 }
 
 impl Requests {
-    fn new(samples: &Samples<'_>, before: &Samples<'_>, elapsed: Duration, uptime: u64) -> Self {
+    fn new(samples: &Samples<'_>, per_minute: Option<u64>, uptime: u64) -> Self {
         let by_status = samples.by("cmtpd_requests_total", "status");
         let total = by_status.values().sum();
-        let counted: u64 = before.by("cmtpd_requests_total", "status").values().sum();
-        // The second query's counters include the first query.
-        let new = u64::saturating_sub(total, counted + 1);
         Self {
             // Exclude the query itself.
             in_flight: samples
@@ -195,7 +190,7 @@ impl Requests {
             total,
             by_status,
             per_second: rate(total, Duration::from_secs(uptime)),
-            per_second_now: rate(new, elapsed),
+            per_second_now: per_minute.map(|count| rate(count, Duration::from_secs(60))),
             p50: samples.quantile("cmtpd_request_seconds", 0.5),
             p99: samples.quantile("cmtpd_request_seconds", 0.99),
         }
