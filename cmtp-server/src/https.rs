@@ -23,6 +23,7 @@ use cmtp_server_console::OwnerLogin;
 use cmtp_server_console::upkeep::keep_summaries;
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::config::{Config, is_self_signed};
+use cmtp_server_core::pipeline::live::LiveConfig;
 use cmtp_server_gateway::in_process::InProcess;
 use cmtp_server_gateway::listener::acme::Binding;
 use cmtp_server_gateway::listener::certificate::Certificate;
@@ -37,6 +38,7 @@ use cmtp_server_ops::cluster::{Member, check_certificate_with, leading_node, sha
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::test_hooks;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -50,6 +52,8 @@ pub struct Https {
     frontend: Arc<Frontend>,
     hosts: Arc<Hosts>,
     tls: Tls,
+    /// The configuration that `tls` follows.
+    applied: Mutex<Weak<LiveConfig>>,
     /// Gives a member the cluster's configuration while it does not lead.
     shared_config: Option<Box<dyn Fn() -> Option<Config> + Send + Sync>>,
 }
@@ -117,7 +121,13 @@ impl Https {
         let tls = Tls::new(config, read_file);
         tls.apply(config, hosts.node.keys().as_deref())?;
         let frontend = Frontend::new(hosts.clone(), Arc::clone(&tls.certificates)).beside_journal();
-        Ok(Self { frontend: Arc::new(frontend), hosts, tls, shared_config: None })
+        Ok(Self {
+            frontend: Arc::new(frontend),
+            hosts,
+            tls,
+            applied: Mutex::default(),
+            shared_config: None,
+        })
     }
 
     /// Returns the URL of each API that has a host name in `config`, if the listener has this `port`.
@@ -210,6 +220,13 @@ impl Https {
         })
     }
 
+    /// Applies the node's configuration and reads the listener's files now, without waiting for the next poll.
+    ///
+    /// Returns the listener's faults, or `None` if it cannot use the node. It blocks on the disk.
+    pub fn reload(&self) -> Option<ListenerReport> {
+        self.follow_config(|| self.frontend.reload())
+    }
+
     /// Stops accepting connections.
     pub fn stop(&self) {
         self.frontend.stop();
@@ -244,24 +261,33 @@ impl Https {
     /// Applies reloads to the certificates, and keeps the node's warnings current. Never returns.
     async fn follow_node(&self) {
         let mut last_led = Instant::now();
-        let mut applied = Weak::new();
         loop {
             if last_led.elapsed() > LAST_CALL_TIME {
                 self.hosts.node.release();
             }
-            if let Ok(current) = self.hosts.node.current() {
+            if self.follow_config(|| ()).is_some() {
                 last_led = Instant::now();
-                self.tls.follow(&current.live.config, Some(&current.live.keys));
-                let live = Arc::downgrade(&current.live);
-                if !applied.ptr_eq(&live) {
-                    applied = live;
-                    self.tls.retry_orders();
-                }
-                self.report().publish(&current.node);
             }
             sleep(INTERVAL).await;
             test_hooks::delay_task().await;
         }
+    }
+
+    /// Applies the node's configuration, calls `then`, and publishes the report. A follower does none of that.
+    fn follow_config(&self, then: impl FnOnce()) -> Option<ListenerReport> {
+        // Locked first, so that an older configuration or report cannot replace a newer one.
+        let mut applied = self.applied.lock();
+        let current = self.hosts.node.current().ok()?;
+        self.tls.follow(&current.live.config, Some(&current.live.keys));
+        let live = Arc::downgrade(&current.live);
+        if !applied.ptr_eq(&live) {
+            *applied = live;
+            self.tls.retry_orders();
+        }
+        then();
+        let report = self.report();
+        report.publish(&current.node);
+        Some(report)
     }
 
     fn report(&self) -> ListenerReport {

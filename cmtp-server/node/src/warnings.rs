@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use cmtp_view::value::time_in_seconds;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::Node;
 use crate::epoch::Standby;
@@ -14,8 +13,6 @@ use crate::epoch::Standby;
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
     active: Mutex<BTreeMap<WarningSubject, String>>,
-    /// The last report of the HTTPS listener.
-    listener: watch::Sender<ListenerReport>,
 }
 
 /// The state of the HTTPS listener, one sentence for each fault.
@@ -35,19 +32,8 @@ impl ListenerReport {
     }
 
     /// Publishes this state of the HTTPS listener of `node`.
-    pub fn publish(self, node: &Node) {
+    pub fn publish(&self, node: &Node) {
         node.set_warning(WarningSubject::Https, self.as_warning());
-        node.monitor.warnings.listener.send_replace(self);
-    }
-
-    /// Waits until the HTTPS listener has read the current configuration and its files, and returns its
-    /// report. Without a listener that serves, it never returns.
-    pub async fn next_of(node: &Node) -> Self {
-        let mut reports = node.monitor.warnings.listener.subscribe();
-        for _ in 0..LISTENER_REPORTS {
-            let _sender_is_in_node = reports.changed().await;
-        }
-        reports.borrow().clone()
     }
 }
 
@@ -171,7 +157,3 @@ pub(super) fn warn_late_keys(ended: u64, last: u64) {
         time_in_seconds(last)
     );
 }
-
-/// The first report may be about the previous configuration. The listener reads its certificate files
-/// as often as it reports, so it has read them by the third.
-const LISTENER_REPORTS: u64 = 3;

@@ -49,6 +49,10 @@ by_system! {
     /// dirty ones. The next sync reports any write error.
     fn uncache(file: &File, bytes: Range<u64>);
 
+    /// Returns a non-blocking file that is readable after each rename into `directory`, or fails with
+    /// [`io::ErrorKind::Unsupported`].
+    fn watch_renames(directory: &Path) -> io::Result<File>;
+
     /// Returns the path of an open file.
     fn path_of(file: &File) -> io::Result<PathBuf>;
 

@@ -396,7 +396,8 @@ async fn serve(options: Serve, inherited: Inherited, gateway: &Handle) -> anyhow
             },
             request = requests.next() => {
                 let report = reload::apply(&options, &config, &node).await;
-                tokio::spawn(reload::respond(request, report, Arc::clone(&node), serving.is_some()));
+                let https = serving.as_ref().map(|it| Arc::clone(&it.https));
+                tokio::spawn(reload::respond(request, report, Arc::clone(&node), https));
             }
             // Without a working journal, no request can be acknowledged.
             reason = node.failed() => break Some(format!("the journal failed: {reason}")),

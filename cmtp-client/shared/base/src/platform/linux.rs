@@ -11,7 +11,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, syncfs};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, inotify, syncfs};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{
@@ -102,6 +102,12 @@ pub(super) fn is_hangup_ignored() -> Option<bool> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
     Some(u64::from_str_radix(mask.trim(), 16).ok()? & 1 != 0)
+}
+
+pub(super) fn watch_renames(directory: &Path) -> io::Result<File> {
+    let events = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
+    inotify::add_watch(&events, directory, inotify::WatchFlags::MOVED_TO)?;
+    Ok(events.into())
 }
 
 pub(super) fn host_name() -> Option<String> {

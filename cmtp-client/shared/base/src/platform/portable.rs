@@ -80,6 +80,10 @@ pub(super) const fn is_hangup_ignored() -> Option<bool> {
     None
 }
 
+pub(super) fn watch_renames(_directory: &Path) -> io::Result<File> {
+    Err(ErrorKind::Unsupported.into())
+}
+
 pub(super) const fn host_name() -> Option<String> {
     None
 }

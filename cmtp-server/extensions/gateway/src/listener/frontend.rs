@@ -15,6 +15,7 @@ use cmtp_server_store::test_hooks;
 use cmtp_server_store::weak_map::WeakMap;
 use cmtp_spec::binding;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -105,6 +106,8 @@ pub struct Frontend {
     expected: ErrorLog,
     strangers: Strangers,
     backlog: Backlog,
+    /// Keeps a reload that has read older files from finishing last.
+    reloading: Mutex<()>,
     /// Whether file descriptors are left to a journal in this process.
     pub(super) spares_descriptors: bool,
     /// Each connection holds a reference to the value of its address.
@@ -144,6 +147,7 @@ impl Frontend {
             expected: ErrorLog::new(|line| tracing::debug!("{line}")),
             strangers: Strangers::default(),
             backlog: Backlog::default(),
+            reloading: Mutex::default(),
             spares_descriptors: false,
             addresses: WeakMap::default(),
             uploads: TaskTracker::new(),
@@ -304,12 +308,18 @@ impl Frontend {
         access_log::finish(line, if is_limited { rejections.limit(response) } else { response })
     }
 
+    /// Reads the files of the API keys and the certificates.
+    pub fn reload(&self) {
+        let _alone = self.reloading.lock();
+        self.sites.all().iter().for_each(|site| site.maintain());
+        self.certificates.reload();
+    }
+
     /// Follows the API keys and the certificates. Never returns.
     pub(super) async fn maintain(&self) {
         let mut reported = Vec::new();
         loop {
-            self.sites.all().iter().for_each(|site| site.maintain());
-            self.certificates.reload();
+            self.reload();
             let warnings = self.certificates.warnings();
             for warning in warnings.iter().filter(|it| !reported.contains(*it)) {
                 tracing::warn!("{warning}");

@@ -14,12 +14,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use cmtp_base::files::TEMP_PREFIX;
+use cmtp_base::platform::watch_renames;
 use cmtp_server_core::config::JOURNAL;
 use cmtp_server_store::journal::is_in_use;
 use rustix::fs::{Mode, OFlags};
 use tempfile::{Builder, TempPath};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use crate::reload::Report;
 
@@ -93,6 +97,9 @@ impl Requests {
 
 async fn accept_all(data: PathBuf, sender: UnboundedSender<Request>) {
     let mut logged = BTreeSet::new();
+    // Without it, or for a rename on another machine, the next poll finds the request.
+    let renames =
+        watch_renames(&data).and_then(|it| AsyncFd::with_interest(it, Interest::READABLE)).ok();
     loop {
         let data = data.clone();
         let waiting = spawn_blocking(move || list(&data)).await.unwrap_or_default();
@@ -112,7 +119,16 @@ async fn accept_all(data: PathBuf, sender: UnboundedSender<Request>) {
                 }
             }
         }
-        tokio::time::sleep(REQUEST_INTERVAL).await;
+        let _or_polls = timeout(REQUEST_INTERVAL, next_rename(renames.as_ref())).await;
+    }
+}
+
+/// Waits for a rename, or forever if there is no way to notice one.
+async fn next_rename(renames: Option<&AsyncFd<File>>) {
+    let read = |mut events: &File| events.read(&mut [0; EVENT_BYTES]);
+    match renames {
+        Some(renames) if renames.async_io(Interest::READABLE, read).await.is_ok() => {}
+        _ => std::future::pending().await,
     }
 }
 
@@ -144,9 +160,28 @@ fn list(data: &Path) -> Vec<PathBuf> {
 const PREFIX: &str = ".cmtp-reload-";
 const FALLBACK: &str = "send SIGHUP to reload without a report";
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
-const REPORT_INTERVAL: Duration = Duration::from_millis(25);
+const REPORT_INTERVAL: Duration = Duration::from_millis(10);
+/// Room for several events, whatever the length of their names.
+const EVENT_BYTES: usize = 4096;
 /// A report has a few sentences.
 const REPORT_ROOM: usize = 8 << 10;
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A reload takes about a second, but waits for the journal's disk.
+/// A reload takes a moment, but waits for the journal's disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[cfg(all(test, target_os = "linux"))]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_wakes_the_node_without_a_poll() {
+        let data = tempfile::tempdir().unwrap();
+        fs::create_dir(data.path().join(JOURNAL)).unwrap();
+        // A test of the fallbacks has only the poll.
+        let Ok(renames) = watch_renames(data.path()) else { return };
+        let renames = AsyncFd::new(renames).unwrap();
+        let _request = create(data.path()).unwrap();
+        timeout(TIMEOUT, next_rename(Some(&renames))).await.unwrap();
+    }
+}

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_server::https::Https;
 use cmtp_server::{Config, Node};
 use cmtp_server_core::config::keys_that_need_restart;
-use cmtp_server_node::warnings::ListenerReport;
 use cmtp_server_store::test_hooks;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::reload::{Report, Request};
@@ -62,15 +63,13 @@ pub(super) async fn respond(
     request: Request,
     mut report: Report,
     node: Arc<Node>,
-    has_listener: bool,
+    https: Option<Arc<Https>>,
 ) {
     let mut listener = None;
-    if has_listener {
-        match timeout(LISTENER_TIMEOUT, ListenerReport::next_of(&node)).await {
-            Ok(state) => listener = Some(state),
-            Err(_elapsed) => {
-                report.errors.push("the HTTPS listener has not reloaded yet".to_owned());
-            }
+    if let Some(https) = https {
+        match timeout(LISTENER_TIMEOUT, spawn_blocking(move || https.reload())).await {
+            Ok(Ok(Some(state))) => listener = Some(state),
+            _ => report.errors.push("the HTTPS listener has not reloaded yet".to_owned()),
         }
     }
     // The warning about an invalid file has the same cause as the error, after another start.
