@@ -156,3 +156,13 @@ fn a_group_is_compared_with_the_issuers_only_if_they_are_known() {
         assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{group}: {said}");
     }
 }
+
+#[test]
+fn a_new_permit_does_not_reload_the_configuration() {
+    let node = Node::start_wrapped(CONFIG, &["env", "RUST_LOG=info"]);
+    let output = node.cmtpd(&["policy", "allow", "0xE:news", "--as", &Home::new().did]);
+    assert_has(&output.succeeded().out(), &["the node has applied the change"]);
+    node.assert_log_lacks("the configuration was reloaded");
+    let mut entries = fs::read_dir(node.data()).unwrap().flatten();
+    assert!(!entries.any(|it| it.file_name().to_string_lossy().starts_with(".cmtp-policy-")));
+}

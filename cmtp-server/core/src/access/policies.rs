@@ -311,6 +311,18 @@ impl ActivePolicies {
         self.load(ledger, &mut watcher).await;
     }
 
+    /// Loads the directory without a second poll, if only `file` has changed, which is complete.
+    pub async fn load_written(&self, ledger: &Ledger, file: &str) {
+        let mut watcher = self.watcher.lock().await;
+        let now = self.stamps().await;
+        if let (Stamps::Files(old), Stamps::Files(new)) = (&watcher.loaded, &now)
+            && old.iter().filter(|it| it.0 != file).eq(new.iter().filter(|it| it.0 != file))
+        {
+            watcher.last = now;
+            self.load(ledger, &mut watcher).await;
+        }
+    }
+
     /// Journals and activates another policy for the HTTPS listener, beside the active ones.
     pub async fn set_listener<E>(&self, ledger: &Ledger, listener: ListenerPolicy) -> Result<(), E>
     where

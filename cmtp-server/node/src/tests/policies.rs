@@ -68,6 +68,22 @@ async fn activates_a_valid_set_after_two_identical_polls() {
 }
 
 #[tokio::test]
+async fn a_written_file_needs_no_poll_unless_another_has_changed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::open(&Config::new(dir.path())).await.unwrap();
+    let announce = async |file: &str| {
+        node.pipeline().iam.policies.load_written(&node.pipeline().ledger, file).await;
+    };
+    let first = policies(&node);
+    write(dir.path(), "permit (principal, action, resource);");
+    announce("allow.cedar").await;
+    assert_eq!(policies(&node), first, "the other file may be partly copied");
+    announce("default.cedar").await;
+    assert_ne!(policies(&node), first);
+    node.close();
+}
+
+#[tokio::test]
 async fn journals_a_set_once_across_restarts() {
     // [POL-10]
     let dir = tempfile::tempdir().unwrap();

@@ -10,7 +10,7 @@ use clap::Args;
 use cmtp_server_gateway::listener::self_signed;
 
 pub(crate) use self::report::Report;
-pub(crate) use self::request::{Request, Requests};
+pub(crate) use self::request::{Request, Requests, announce_policy};
 use crate::data::Data;
 use crate::operator;
 use crate::output::Output;

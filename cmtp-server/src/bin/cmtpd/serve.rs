@@ -395,6 +395,11 @@ async fn serve(options: Serve, inherited: Inherited, gateway: &Handle) -> anyhow
                 Command::Stop => break None,
             },
             request = requests.next() => {
+                if let Some(file) = &request.policy_file {
+                    let pipeline = node.pipeline();
+                    pipeline.iam.policies.load_written(&pipeline.ledger, file).await;
+                    continue;
+                }
                 let report = reload::apply(&options, &config, &node).await;
                 let https = serving.as_ref().map(|it| Arc::clone(&it.https));
                 tokio::spawn(reload::respond(request, report, Arc::clone(&node), https));

@@ -18,6 +18,7 @@ use cmtp_server_store::journal::is_in_use;
 
 use crate::data::Data;
 use crate::peer::policies::callers_file_name;
+use crate::reload::announce_policy;
 use crate::terminal::note;
 use crate::{operator, status};
 
@@ -86,6 +87,9 @@ impl LocalNode {
 
     /// Waits until a running single node uses the policy file with this name.
     pub(crate) fn apply_policy(&self, file: &str) -> anyhow::Result<Effect> {
+        // If this fails, the node finds the file when it polls.
+        let _request =
+            (self.status.is_some() && !self.is_member).then(|| announce_policy(&self.data, file));
         self.wait_for_files(&[file.to_owned()])
     }
 
@@ -121,8 +125,10 @@ impl LocalNode {
             return Ok(false);
         }
         let started = Instant::now();
+        let mut pause = FIRST_PAUSE;
         loop {
-            sleep(POLL_INTERVAL);
+            sleep(pause);
+            pause = POLL_INTERVAL.min(pause * 3);
             let status = fetch(&self.data).context("the files were saved")?;
             if is_done(&status)? {
                 return Ok(true);
@@ -166,5 +172,7 @@ pub(super) fn fetch(data: &Path) -> anyhow::Result<NodeStatus> {
 
 /// Each query is a journal entry, and the node reads the files only twice a second.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Enough for a node to load and journal a few policies.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// A node needs about a second, and more if its disk is busy.
 const TIMEOUT: Duration = Duration::from_secs(30);

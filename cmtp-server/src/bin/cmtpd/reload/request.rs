@@ -4,8 +4,11 @@
 //! its name, reloads, writes the report and closes it. A signal has no response, and a cluster member would
 //! pass a QUIC request on to its leader. The file needs only access to the directory, and nothing remains
 //! of it.
+//!
+//! A request of another kind names a policy file that a command has written. It gets no report.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, fchown};
@@ -31,12 +34,16 @@ use crate::reload::Report;
 pub(crate) struct Requests(UnboundedReceiver<Request>);
 
 /// A request whose command waits for the report.
-pub(crate) struct Request(File);
+pub(crate) struct Request {
+    file: File,
+    /// Set if the node must load only this policy file.
+    pub(crate) policy_file: Option<String>,
+}
 
 /// Requests a reload of the node on `data`, and waits for its report.
 pub(super) fn send(data: &Path) -> anyhow::Result<Report> {
     let place = data.display();
-    let (mut file, path) = create(data)
+    let (mut file, path) = create(data, Builder::new().prefix(PREFIX))
         .with_context(|| format!("nothing was reloaded; {FALLBACK}; can't write to {place}"))?;
     let started = Instant::now();
     while path.exists() || file.try_lock().is_err() {
@@ -63,8 +70,14 @@ pub(super) fn send(data: &Path) -> anyhow::Result<Report> {
     })
 }
 
-/// Creates a request. The node sees it only when it is complete.
-fn create(data: &Path) -> io::Result<(File, TempPath)> {
+/// Tells the node on `data` that a policy file is complete. Dropping the result withdraws the request.
+pub(crate) fn announce_policy(data: &Path, file: &str) -> io::Result<TempPath> {
+    let suffix = format!("-{file}");
+    Ok(create(data, Builder::new().prefix(POLICY_PREFIX).suffix(&suffix))?.1)
+}
+
+/// Creates a request with a name from `name`. The node sees it only when it is complete.
+fn create(data: &Path, name: &Builder<'_, '_>) -> io::Result<(File, TempPath)> {
     let (file, draft) = Builder::new().prefix(TEMP_PREFIX).tempfile_in(data)?.into_parts();
     // A full disk must stop the command before the reload, and not after it. JSON may end with spaces.
     file.write_all_at(&[b' '; REPORT_ROOM], 0)?;
@@ -74,7 +87,7 @@ fn create(data: &Path) -> io::Result<(File, TempPath)> {
         // Without the right to do so, the node may still be able to open the file.
         let _not_permitted = fchown(&file, Some(node), None);
     }
-    let request = Builder::new().prefix(PREFIX).make_in(data, |path| fs::rename(&draft, path))?;
+    let request = name.make_in(data, |path| fs::rename(&draft, path))?;
     Ok((file, request.into_temp_path()))
 }
 
@@ -138,12 +151,15 @@ impl Request {
         let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
         file.try_lock()?;
         fs::remove_file(path)?;
-        Ok(Self(file))
+        let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+        let parts =
+            name.strip_prefix(POLICY_PREFIX).map(|it| it.split_once('-').unwrap_or_default());
+        Ok(Self { file, policy_file: parts.map(|(_random, file)| file.to_owned()) })
     }
 
     pub(crate) fn respond(mut self, report: &Report) {
         let json = serde_json::to_vec(report).map_err(io::Error::from);
-        if let Err(error) = json.and_then(|json| self.0.write_all(&json)) {
+        if let Err(error) = json.and_then(|json| self.file.write_all(&json)) {
             tracing::warn!(%error, "can't send the report to `cmtpd reload`");
         }
     }
@@ -151,13 +167,16 @@ impl Request {
 
 fn list(data: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(data).into_iter().flatten().flatten();
-    let requests =
-        entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()));
+    let requests = entries.filter(|entry| {
+        let name = entry.file_name();
+        [PREFIX, POLICY_PREFIX].iter().any(|it| name.as_encoded_bytes().starts_with(it.as_bytes()))
+    });
     requests.map(|entry| entry.path()).collect()
 }
 
 /// It starts like all temporary files, which a backup leaves out.
 const PREFIX: &str = ".cmtp-reload-";
+const POLICY_PREFIX: &str = ".cmtp-policy-";
 const FALLBACK: &str = "send SIGHUP to reload without a report";
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_INTERVAL: Duration = Duration::from_millis(10);
@@ -181,7 +200,7 @@ mod tests {
         // A test of the fallbacks has only the poll.
         let Ok(renames) = watch_renames(data.path()) else { return };
         let renames = AsyncFd::new(renames).unwrap();
-        let _request = create(data.path()).unwrap();
+        let _request = create(data.path(), Builder::new().prefix(PREFIX)).unwrap();
         timeout(TIMEOUT, next_rename(Some(&renames))).await.unwrap();
     }
 }
