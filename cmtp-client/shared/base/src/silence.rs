@@ -26,6 +26,11 @@ impl Silence {
         self.observe(Instant::now(), stats.udp_rx.datagrams, stats.path.rtt)
     }
 
+    /// Returns the silent rounds that a peer is allowed: about a second, or five so that a call survives an outage.
+    pub const fn rounds_max(is_in_call: bool) -> u32 {
+        if is_in_call { 20 } else { 4 }
+    }
+
     fn observe(&mut self, now: Instant, received: u64, round_trip: Duration) -> Option<u32> {
         if self.round_ends.is_some_and(|end| now < end) {
             return None;

@@ -134,7 +134,7 @@ pub async fn serve(
                 sweeps.reset_after(SWEEP_INTERVAL_DRAINING);
                 let Some(rounds) = silence.check(&connection) else { continue };
                 // [QUI-32] A live client acknowledges each GOAWAY, even if it reads no response.
-                if rounds > if exchanges.is_empty() { SILENT_ROUNDS } else { SILENT_ROUNDS_IN_CALL } {
+                if rounds > Silence::rounds_max(!exchanges.is_empty()) {
                     pipeline.traffic.has_dropped_peer.store(true, Ordering::Release);
                     close(&connection, CloseCode::NO_ERROR);
                 }
@@ -376,9 +376,5 @@ const CONTROL_READ_MAX: usize = 4096;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The same interval while the node drains.
 const SWEEP_INTERVAL_DRAINING: Duration = Duration::from_millis(5);
-/// The unanswered GOAWAY frames after which a draining node gives up: about a second.
-const SILENT_ROUNDS: u32 = 4;
-/// The same while a response is incomplete, so that a call survives a short outage.
-const SILENT_ROUNDS_IN_CALL: u32 = 20;
 /// RFC 9000 section 2.1: the two low bits of a stream id give its kind, and are 0 for requests.
 const REQUEST_ID_STEP: u64 = 4;
