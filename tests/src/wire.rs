@@ -132,6 +132,11 @@ impl Wire {
         let Frame::Keys(keys) = next_frame(&mut control, &mut reader).await else {
             panic!("KEYS is the second frame");
         };
+        // KEYS can arrive before the node has ended its handshake, and has sent tickets and address tokens.
+        while connection.stats().frame_rx.handshake_done == 0 && connection.close_reason().is_none()
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
         Self { endpoint, connection, settings, keys, exporter, control, reader }
     }
 

@@ -65,6 +65,7 @@ mod restore;
 mod retention;
 mod retry;
 mod revocation;
+mod round_trips;
 mod rules;
 mod scripts;
 mod sdk;

@@ -1,7 +1,6 @@
 //! The QUIC transport: `cmtp-spec/spec/09-quic.md`.
 
 pub mod connection;
-pub(crate) mod control;
 pub(crate) mod deadline;
 pub mod fair_queue;
 pub mod gate;

@@ -4,6 +4,7 @@
 //! listener passes on. [`monitoring`] serves health, metrics and the transparency log over HTTP.
 
 pub mod connection_ids;
+mod greeting;
 pub mod leased_socket;
 pub mod monitoring;
 pub mod quic;

@@ -568,7 +568,7 @@ const NEWER_KEYS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// [TUN-20] Time for a tunnel, from its TCP connection to the node's keys.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(limits::TUNNEL_HANDSHAKE_TIMEOUT);
-/// After the node's first reply, its keys take one round trip. Two losses in a row add three and six.
+/// After the node's first reply, its keys take at most one round trip. Two losses in a row add nine.
 const HANDSHAKE_ROUND_TRIPS: u32 = 10;
 /// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;

@@ -9,53 +9,40 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use cmtp_base::{Silence, StreamTypeError, read_stream_type};
 use cmtp_codec::log::Growth;
 use cmtp_codec::{Frame, FrameReader};
-use cmtp_server_store::clock::now;
 use cmtp_server_store::log::LogError;
 use cmtp_server_store::node_keys::NodeKeys;
-use cmtp_spec::{CloseCode, KeyUse, SettingId, StreamType};
+use cmtp_spec::{CloseCode, SettingId, StreamType};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 use crate::pipeline::stops::Stops;
-use crate::quic::control::Control;
 use crate::quic::fair_queue::FairQueue;
 use crate::quic::link::{InboundLink, is_link};
 use crate::quic::request::{self, RequestStream};
 use crate::quic::state::ConnectionState;
 use crate::transport::Transport;
 
-/// Serves a connection until it closes. `certified` are the keys that its handshake began with.
+/// Serves a connection whose handshake has ended, until it closes.
+///
+/// `control` has SETTINGS and KEYS, and `keys` reports the changes since. The stream stays open as long as the
+/// connection: a client that sees it end must close.
 pub async fn serve(
     pipeline: Arc<Pipeline>,
     connection: Connection,
     transport: Transport,
     queue: Arc<FairQueue>,
-    certified: Arc<NodeKeys>,
+    mut control: SendStream,
+    mut keys: watch::Receiver<Arc<NodeKeys>>,
 ) {
-    // The control stream stays open as long as the connection: a client that sees it end must
-    // close.
-    let mut keys = pipeline.iam.keys.watch();
-    let mut initial_keys = Arc::clone(&keys.borrow_and_update());
-    // [NKY-16] A rotation during the handshake may have removed the certificate's key.
-    if !initial_keys.list().allows(KeyUse::TLS, &certified.tls_key(), now()) {
-        initial_keys = certified;
-        keys.mark_changed();
-    }
-    let mut control = match Control::open(&pipeline, &connection, &initial_keys).await {
-        Ok(control) => control,
-        Err(error) => {
-            tracing::debug!(%error, "connection closed before its control stream was written");
-            return;
-        }
-    };
     let mut link = None;
     if is_link(&connection) {
         link = Box::pin(InboundLink::accept(&pipeline, &connection)).await;
@@ -189,13 +176,15 @@ pub async fn serve(
 ///
 /// The exchanges keep running, because the client can stall the control stream.
 async fn send_control(
-    control: &mut Control,
+    control: &mut SendStream,
     frame: Frame,
     exchanges: &mut FuturesUnordered<impl Future>,
 ) -> bool {
+    let mut encoded = BytesMut::new();
+    frame.encode(&mut encoded);
     tokio::select! {
         biased;
-        sent = control.send(frame) => sent.is_ok(),
+        sent = control.write_all(&encoded) => sent.is_ok(),
         never = advance(exchanges) => match never {},
     }
 }

@@ -11,7 +11,6 @@ use cmtp_base::tunnel::configure_transport;
 use cmtp_codec::SignatureError;
 use cmtp_server_core::pipeline::fault::code;
 use cmtp_server_core::pipeline::unauthenticated::refusals::Reason;
-use cmtp_server_core::quic::connection;
 use cmtp_server_core::quic::fair_queue::FairQueue;
 use cmtp_server_core::quic::gate::Gate;
 use cmtp_server_core::quic::state::window;
@@ -34,6 +33,7 @@ use tokio::time::timeout;
 
 use crate::Node;
 use crate::listeners::connection_ids::EpochIds;
+use crate::listeners::greeting::Greeting;
 
 /// A node's QUIC endpoint.
 pub struct Listener {
@@ -179,11 +179,13 @@ impl Listener {
             let queue = Arc::clone(&self.queue);
             let certified = Arc::clone(&certified);
             tokio::spawn(async move {
-                match timeout(pipeline.limits.header_timeout, connecting).await {
-                    Ok(Ok(connection)) => {
+                // Boxed, so that the handshake does not enlarge the connection's task.
+                let handshake = Box::pin(Greeting::handshake(&pipeline, connecting, &certified));
+                let greeted = timeout(pipeline.limits.header_timeout, handshake).await;
+                match greeted {
+                    Ok(Ok(greeting)) => {
                         slot.end_handshake();
-                        connection::serve(pipeline, connection, Transport::Udp, queue, certified)
-                            .await;
+                        greeting.serve(pipeline, Transport::Udp, queue).await;
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "handshake failed");

@@ -15,7 +15,6 @@ use cmtp_server_core::config::{Config, has_tunnel};
 use cmtp_server_core::limits::Limits;
 use cmtp_server_core::pipeline::fault::code;
 use cmtp_server_core::pipeline::unauthenticated::refusals::Reason;
-use cmtp_server_core::quic::connection;
 use cmtp_server_core::quic::fair_queue::FairQueue;
 use cmtp_server_core::quic::gate::{ConnectionSlot, Gate};
 use cmtp_server_core::transport::Transport;
@@ -24,7 +23,7 @@ use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_spec::{CloseCode, limits};
 use parking_lot::Mutex;
 use quinn::{
-    Connection, ConnectionError, Endpoint, EndpointConfig, ServerConfig, Side, TokioRuntime, VarInt,
+    Connecting, ConnectionError, Endpoint, EndpointConfig, ServerConfig, Side, TokioRuntime, VarInt,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -32,6 +31,7 @@ use tokio::time::timeout;
 
 use self::address::TunnelAddress;
 use crate::Node;
+use crate::listeners::greeting::Greeting;
 use crate::listeners::leased_socket::LeasedSocket;
 use crate::listeners::quic::{ListenError, Resumption, crowded, failure_reason, server_config};
 
@@ -227,9 +227,12 @@ async fn serve_connection(
     configs: &ServerConfigs,
 ) {
     let pipeline = Arc::clone(node.pipeline());
+    let handshake = async {
+        Greeting::handshake(node.pipeline(), accept_one(endpoint).await?, &configs.certified).await
+    };
     // [TUN-14]
-    let connection = match timeout(HANDSHAKE_TIMEOUT, accept_one(endpoint)).await {
-        Ok(Ok(connection)) => connection,
+    let greeting = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(greeting)) => greeting,
         Ok(Err(error)) => {
             tracing::debug!(%error, "handshake failed in a tunnel");
             return pipeline.unauthenticated.count_failed_handshake(failure_reason(&error));
@@ -237,23 +240,22 @@ async fn serve_connection(
         Err(_elapsed) => return pipeline.unauthenticated.count_failed_handshake(Reason::Handshake),
     };
     slot.end_handshake();
-    let served = connection.clone();
+    let connection = greeting.connection.clone();
     let queue = Arc::clone(&node.tunnels.queue);
-    let certified = Arc::clone(&configs.certified);
     // [JRN-2] A task of its own, because its exchanges outlive the tunnel.
     tokio::spawn(async move {
-        connection::serve(pipeline, served, Transport::Tunnel, queue, certified).await;
+        greeting.serve(pipeline, Transport::Tunnel, queue).await;
         drop(slot);
     });
     connection.closed().await;
 }
 
 /// [TUN-14] Accepts the first connection of `endpoint`, and no other.
-async fn accept_one(endpoint: &Endpoint) -> Result<Connection, ConnectionError> {
+async fn accept_one(endpoint: &Endpoint) -> Result<Connecting, ConnectionError> {
     let incoming = endpoint.accept().await.ok_or(ConnectionError::LocallyClosed)?;
     let connecting = incoming.accept()?;
     endpoint.set_server_config(None);
-    connecting.await
+    Ok(connecting)
 }
 
 const CLOSE_REASON: &[u8] = b"the node has closed the tunnel";
