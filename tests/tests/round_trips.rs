@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
+use cmtp_client::Request;
+use cmtp_codec::Fqmn;
 use cmtp_tests::Node;
+use cmtp_tests::http::routes;
 use cmtp_tests::load::Caller;
-use tokio::net::UdpSocket;
+use cmtp_tests::mesh::{Flow, Relay};
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 
 #[tokio::test]
@@ -39,6 +44,36 @@ async fn a_client_is_connected_after_one_round_trip() {
     tokio::select! {
         connection = timeout(PATIENCE, caller.connect()) => assert_eq!(connection.unwrap().keys().number, 1),
         never = relay => never,
+    }
+}
+
+#[tokio::test]
+async fn a_read_leaves_before_the_log_is_checked_and_a_write_does_not() {
+    // [QUI-28]
+    let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node =
+        Node::start(&routes("shop:**", &format!("http://{}/", service.local_addr().unwrap()), ""));
+    let request = |target| Request::new(Fqmn::parse(target).unwrap());
+    let caller = Caller::new(&node);
+    let first = caller.connect().await;
+    first.call(request("0xS:echo")).await.unwrap();
+    first.log_seen().await.unwrap();
+
+    let relay = Relay::start(&node.address);
+    caller.set_addresses(&relay.address.to_string());
+    let second = caller.connect().await;
+    // No checkpoint can arrive.
+    relay.set(Flow::ToServer);
+    let dispatched = async {
+        let mut method = [0; 4];
+        service.accept().await.unwrap().0.read_exact(&mut method).await.unwrap();
+        method
+    };
+    tokio::select! {
+        biased;
+        write = second.call(request("0xSW:shop:order")) => panic!("{write:?}"),
+        read = second.call(request("0xS:shop:price")) => panic!("{read:?}"),
+        method = dispatched => assert_eq!(&method, b"GET "),
     }
 }
 

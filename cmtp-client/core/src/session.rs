@@ -3,7 +3,7 @@
 mod authenticator;
 mod error;
 mod fleet;
-mod log_gate;
+pub(crate) mod log_gate;
 mod login;
 mod sessions;
 mod sharing;

@@ -23,8 +23,10 @@ fn no_command_uses_a_rolled_back_node() {
     stop(&mut fixture.node);
     copy_back(&fixture.node, &older);
     fixture.node.restart();
-    let commands: [(_, _, &[&str]); 3] = [
+    let commands: [(_, _, &[&str]); 4] = [
         ("get", "0x001:balance", &[]),
+        // The node rejects this read at admission.
+        ("call", "0xP:nowhere:0xS:echo", &[]),
         ("put", "0x001:balance", &["50"]),
         ("sub", "orders", &["--from", "1", "--count", "1"]),
     ];

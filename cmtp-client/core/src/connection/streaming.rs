@@ -20,6 +20,7 @@ use crate::message::response::Answer;
 use crate::message::verifier::Chunk;
 use crate::quic::authentication::Authentication;
 use crate::quic::response_reader::{ResponseReader, response_timeout, with_response_timeout};
+use crate::session::log_gate::may_precede_log_check;
 use crate::session::{self, Authenticator};
 
 /// A response that is read as it arrives, such as a subscription. Dropping it cancels the request.
@@ -60,6 +61,8 @@ pub struct Streaming {
     /// A token rejection, held back while a new or renewed session might resolve it.
     rejection: Option<Ending>,
     ending: Option<Ending>,
+    /// Whether the request was sent without the check of the node's log, which is still to be made.
+    is_ahead_of_log: bool,
     /// The task that renews the session while segments arrive.
     renewal_task: Option<AbortOnDropHandle<()>>,
 }
@@ -84,8 +87,10 @@ impl Streaming {
         request: &PreparedRequest,
         keep: bool,
     ) -> Result<Self, CallError> {
+        let is_unchecked = !authenticator.is_log_checked();
+        let is_ahead_of_log = is_unchecked && may_precede_log_check(request);
         // A revocation is safe on any log.
-        if !authenticator.is_log_checked() && request.target() != binding::SESSION_HANGUP {
+        if is_unchecked && !is_ahead_of_log && request.target() != binding::SESSION_HANGUP {
             authenticator.check_log().await?;
         }
         let authentication = authenticator.current();
@@ -107,7 +112,15 @@ impl Streaming {
             false => TokenForm::Whole,
         };
         let authenticator = Arc::clone(authenticator);
-        Ok(Self { authenticator, reader, token, rejection: None, ending: None, renewal_task: None })
+        Ok(Self {
+            authenticator,
+            reader,
+            token,
+            rejection: None,
+            ending: None,
+            is_ahead_of_log,
+            renewal_task: None,
+        })
     }
 
     /// Sends a request and waits for the whole response.
@@ -252,7 +265,13 @@ impl Streaming {
     }
 
     /// [QUI-28] Withholds an admitted response until the node's checkpoint is verified. Cancel safe.
-    async fn check_log(&self) -> Result<(), CallError> {
+    async fn check_log(&mut self) -> Result<(), CallError> {
+        let is_rejection = |it: &Ending| !self.reader.is_admitted() && !it.is_token_rejection();
+        if self.is_ahead_of_log && self.ending.as_ref().is_some_and(is_rejection) {
+            // A node with another history may have other policies. It has not always accepted the token yet.
+            self.authenticator.check_log().await?;
+            self.is_ahead_of_log = false;
+        }
         if !self.reader.is_admitted() || self.is_open_request() {
             return Ok(());
         }
@@ -275,10 +294,12 @@ impl Streaming {
         let needs_renewal_task = self.needs_renewal_task();
         tokio::select! {
             biased;
-            ending = self.reader.advance() => match ending? {
-                Some(ending) => self.end(ending),
-                None if self.reader.has_segments() => self.keep_session(),
-                None => {}
+            ending = self.reader.advance() => match ending {
+                Ok(Some(ending)) => self.end(ending),
+                Ok(None) if self.reader.has_segments() => self.keep_session(),
+                Ok(None) => {}
+                Err(error) if self.is_ahead_of_log => return Err(self.authenticator.explain(error)),
+                Err(error) => return Err(error),
             },
             // Renew the session even if the stream stays silent.
             () = self.authenticator.session_due(), if needs_renewal_task => self.keep_session(),

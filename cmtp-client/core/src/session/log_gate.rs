@@ -1,4 +1,4 @@
-//! The check of the node's log, which precedes the requests of a connection. See
+//! The check of the node's log, which precedes the writes and responses of a connection. See
 //! `cmtp-spec/spec/09-quic.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,13 +8,13 @@ use std::time::Duration;
 use cmtp_base::runtime::{self, sleep, timeout};
 use cmtp_codec::Fqmn;
 use cmtp_codec::log::Growth;
-use cmtp_spec::{JournalMode, Status, binding, limits};
+use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::message::error::CallError;
-use crate::message::request::Request;
+use crate::message::request::{PreparedRequest, Request};
 use crate::message::response::Answer;
 use crate::quic::control::take;
 use crate::quic::response_reader::ResponseReader;
@@ -105,6 +105,16 @@ impl Authenticator {
         Err(CallError::Log { source, was_sent })
     }
 
+    /// Returns the failed check of the log, which has closed the connection, or else `error`.
+    pub(crate) fn explain(&self, error: CallError) -> CallError {
+        let wire = self.wire();
+        let Some(Some(LogSeen::Broken(broken))) = wire.log_seen().now_or_never() else {
+            return error;
+        };
+        let source = UntrustedLog::Inconsistent { node: wire.node, broken };
+        CallError::Log { source, was_sent: true }
+    }
+
     /// Notes that the node has admitted a request, whose entry a later checkpoint will cover.
     pub(crate) fn note_admission(self: &Arc<Self>) {
         let LogGate { is_due, is_refresh_scheduled, .. } = &self.log_gate;
@@ -157,6 +167,15 @@ impl Authenticator {
         let request = self.prepare(request).await?;
         ResponseReader::call(self.wire(), &request, &self.current()).await
     }
+}
+
+/// [QUI-28] Returns whether `request` is a read that may be sent before the node's log is checked. Its token then
+/// makes the node send the checkpoint.
+pub(crate) fn may_precede_log_check(request: &PreparedRequest) -> bool {
+    [Opcode::S, Opcode::E, Opcode::A, Opcode::R, Opcode::P]
+        .contains(&Opcode::of_target(request.target()))
+        && request.secrets.is_none()
+        && request.input.is_none()
 }
 
 /// Stores a newer checkpoint after a delay. The node sends one only at the start of a connection, so
