@@ -660,14 +660,18 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const HEAD_MEMORY_MAX: u64 = 262_144;
-    /// QUIC receive window of a stream; 16 BODY frames, or 2.6 MB/s at a round trip of 100 ms.
+    /// QUIC receive window of a stream; 42 MB/s at a round trip of 100 ms. The connection's window limits the memory.
     ///
     /// Unit: bytes.
-    pub const STREAM_WINDOW: u64 = 262_144;
-    /// QUIC receive and send window of a connection with an accepted token; 4 streams at full speed, or 10 MB/s at a round trip of 100 ms.
+    pub const STREAM_WINDOW: u64 = 4_194_304;
+    /// Initial QUIC receive and send window of a connection with an accepted token; 10 MB/s at a round trip of 100 ms.
     ///
     /// Unit: bytes.
     pub const CONNECTION_WINDOW: u64 = 1_048_576;
+    /// Maximum memory for windows beyond `connection-window`; fits 36 windows of 8 MiB.
+    ///
+    /// Unit: bytes.
+    pub const WINDOW_MEMORY_MAX: u64 = 268_435_456;
     /// QUIC receive and send window of a connection before a token is accepted; fits the largest AUTH and LAYER, and totals 2 GiB each way at `connections-max`.
     ///
     /// Unit: bytes.
@@ -676,7 +680,7 @@ pub mod limits {
     ///
     /// Unit: streams.
     pub const STRANGER_STREAMS: u64 = 16;
-    /// UDP buffer size requested from the system in each direction; 4 connection windows, or 30 ms at 1 Gbit/s.
+    /// UDP buffer size requested from the system in each direction; one stream window, or 30 ms at 1 Gbit/s.
     ///
     /// Unit: bytes.
     pub const SOCKET_BUFFER: u64 = 4_194_304;

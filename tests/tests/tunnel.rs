@@ -6,6 +6,7 @@ mod connections;
 mod dialing;
 mod upgrades;
 mod vectors;
+mod windows;
 
 use cmtp_codec::{Frame, Layer, SigningKey};
 use cmtp_spec::Status;

@@ -1,13 +1,14 @@
 //! The sockets, cryptography and certificate authorities of an operating system.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 pub(crate) use aws_lc_rs::{aead, error, hmac, rand};
 pub(crate) use cmtp_base::LocalMark;
+use cmtp_base::{enlarge_buffers, runtime};
 use cmtp_codec::PublicKey;
-use quinn::Endpoint;
+use quinn::{Endpoint, EndpointConfig};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
@@ -24,7 +25,9 @@ pub(crate) async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
 
 /// Opens a UDP socket at `local`, for outgoing connections.
 pub(crate) fn udp_endpoint(local: SocketAddr) -> io::Result<Endpoint> {
-    Endpoint::client(local)
+    let socket = UdpSocket::bind(local)?;
+    enlarge_buffers(&socket);
+    Endpoint::new(EndpointConfig::default(), None, socket, runtime::quic())
 }
 
 /// Returns the algorithms of TLS.

@@ -118,12 +118,14 @@ limits! {
     body_max: u64 = u64::from, "body-max", 0..=limits::BODY_MAX => limits::BODY_CEILING;
     /// Maximum number of bad tokens or proofs on one connection.
     bad_tokens_max: u64 = u64::from, "bad-tokens-max", 0..=limits::BAD_TOKENS_MAX;
-    /// QUIC receive window of a stream, in bytes. Raising it raises the connection's in proportion.
-    stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW => limits::CONNECTION_WINDOW;
-    /// QUIC receive and send window of a connection with an accepted token, in bytes.
+    /// QUIC receive window of a stream, in bytes.
+    stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW;
+    /// Initial QUIC receive and send window of a connection with an accepted token, in bytes.
     connection_window: u64 = u64::from, "connection-window", 16_384..=limits::CONNECTION_WINDOW;
     /// QUIC receive and send window of a connection before a token is accepted, in bytes.
     stranger_window: u64 = u64::from, "stranger-window", 16_384..=limits::STRANGER_WINDOW;
+    /// Maximum bytes by which the windows of all connections together exceed their initial size.
+    window_memory_max: u64 = u64::from, "window-memory-max", 0..=limits::WINDOW_MEMORY_MAX;
 }
 
 /// Conversion of a limit to its number in the configuration file.
@@ -180,7 +182,7 @@ mod tests {
             ("body-max = 134217728", None),
             ("body-max = 134217729", Some("choose 0 to 134217728")),
             ("stream-window = 1048576", None),
-            ("stream-window = 1048577", Some("choose 16384 to 1048576")),
+            ("stream-window = 4194305", Some("choose 16384 to 4194304")),
             ("hopes-max = 1", Some("hopes-max")),
         ];
         for (text, culprit) in table {

@@ -41,6 +41,7 @@ pub mod stream;
 pub(crate) mod traffic;
 pub mod unauthenticated;
 mod user_authorizer;
+pub(crate) mod windows;
 mod withhold;
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ pub mod networks;
 pub mod offload;
 pub mod pool;
 pub mod seals;
+pub mod window;
 
 /// Whether a holder of `held` units may acquire `wanted` more of the `free` ones.
 ///

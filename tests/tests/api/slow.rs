@@ -41,7 +41,7 @@ fn behind_a_slow_line(scene: &Scene, gap: Duration) -> ApiDoor {
 fn the_node_waits_for_bodies_that_make_progress() {
     // [LIM-3] [LIM-5] Each transfer takes over 4 seconds.
     let scene = Scene::new(&format!(
-        "{SHOP}[limits]\nbody-timeout-ms = 3000\nanswer-timeout-ms = 3000\nconnection-window = 131072"
+        "{SHOP}[limits]\nbody-timeout-ms = 3000\nanswer-timeout-ms = 3000\nconnection-window = 131072\nwindow-memory-max = 0"
     ));
     let door = behind_a_slow_line(&scene, Duration::from_millis(2));
     let body = vec![7; 3_000_000];

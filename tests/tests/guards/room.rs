@@ -164,6 +164,25 @@ async fn unfinished_bodies_leave_memory_for_others() {
 }
 
 #[tokio::test]
+async fn an_upload_that_waits_for_memory_blocks_no_other_request() {
+    // [LIM-20]
+    let scene = Scene::new("[limits]\nbody-memory-max = 4000000\nbody-rate-min = 0");
+    let wire = scene.from(fresh_address()).await;
+    let mut held = Vec::new();
+    // The first has most of the memory. The rest of the second exceeds the connection's initial window.
+    for _ in 0..2 {
+        let bytes = scene.bytes(&wire, &scene.echoed(&wire, 3_500_000));
+        let (mut send, recv) = wire.open().await;
+        send.write_all(&bytes[..bytes.len() - 10]).await.unwrap();
+        held.push((send, recv));
+    }
+    let origin = wire.origin(&scene.key, "0xS:echo");
+    assert_eq!(scene.ask(&wire, &origin).await.status(), Status::OK);
+    // The window was not freed by a timeout.
+    assert!(!held.iter_mut().any(|(_, recv)| recv.received_reset().now_or_never().is_some()));
+}
+
+#[tokio::test]
 async fn waiting_requests_use_no_in_flight_slot() {
     // [LIM-12]
     let limits = "[limits]\nin-flight-max = 1\nwaiting-max = 2";

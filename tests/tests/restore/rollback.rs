@@ -26,7 +26,7 @@ fn no_command_uses_a_rolled_back_node() {
     let commands: [(_, _, &[&str]); 4] = [
         ("get", "0x001:balance", &[]),
         // The node rejects this read at admission.
-        ("call", "0xP:nowhere:0xS:echo", &[]),
+        ("call", "0xA:counter:count", &[]),
         ("put", "0x001:balance", &["50"]),
         ("sub", "orders", &["--from", "1", "--count", "1"]),
     ];

@@ -548,6 +548,7 @@ pub(super) fn transport(idle_timeout: Duration) -> TransportConfig {
     // [QUI-4] A node MUST NOT open bidirectional streams.
     transport.max_concurrent_bidi_streams(VarInt::from_u32(0));
     transport.max_concurrent_uni_streams(VarInt::from_u32(NODE_STREAMS));
+    transport.stream_receive_window(VarInt::from_u32(STREAM_WINDOW));
     let millis = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
     transport.max_idle_timeout(Some(VarInt::from_u32(millis).into()));
     // A slow service can leave the connection silent for up to `service-deadline` seconds.
@@ -572,6 +573,8 @@ const TUNNEL_TIMEOUT: Duration = Duration::from_secs(limits::TUNNEL_HANDSHAKE_TI
 const HANDSHAKE_ROUND_TRIPS: u32 = 10;
 /// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;
+/// Bytes that are buffered for a response which is not being read. They allow 50 MB/s at a round trip of 50 ms.
+const STREAM_WINDOW: u32 = 2_500_000;
 /// `idle-timeout` of chapter 15.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(limits::IDLE_TIMEOUT);
 /// Keep-alive intervals in one idle timeout. This leaves time for a third PING after two are lost.

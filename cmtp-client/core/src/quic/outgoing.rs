@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use cmtp_base::runtime;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Body, End, Frame};
 use cmtp_spec::{CloseCode, limits};
@@ -118,6 +119,8 @@ impl Outgoing {
         }
         if self.end.is_some() {
             self.encode(BytesMut::new());
+            // One stream could take all of the connection's credit, and starve the other requests.
+            runtime::yield_now().await;
             return Ok(());
         }
         match self.input.take() {

@@ -60,6 +60,8 @@ pub use crate::proxy::{Proxy, ProxyError, ProxyUse};
 pub use crate::silence::Silence;
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
+#[cfg(all(feature = "quic", unix))]
+pub use crate::transport::enlarge_buffers;
 #[cfg(feature = "quic")]
 pub use crate::transport::quic_transport;
 #[cfg(feature = "http")]

@@ -10,3 +10,14 @@ pub fn quic_transport() -> TransportConfig {
     transport.packet_threshold(u32::MAX);
     transport
 }
+
+/// Makes a socket's buffers large enough to absorb a burst.
+#[cfg(unix)]
+pub fn enlarge_buffers(socket: &std::net::UdpSocket) {
+    use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
+
+    let wanted = cmtp_spec::limits::SOCKET_BUFFER as usize;
+    // The system may grant less (Linux: net.core.rmem_max), which only costs speed.
+    let _or_less = set_socket_recv_buffer_size(socket, wanted);
+    let _or_less = set_socket_send_buffer_size(socket, wanted);
+}

@@ -22,6 +22,8 @@ pub(crate) struct Budget {
     responses: ResourcePool,
     /// The part of `responses` that streams may reserve for groups of segments.
     groups: ResourcePool,
+    /// The growth of QUIC windows.
+    pub(crate) windows: ResourcePool,
     accounts: WeakMap<IpAddr, Account>,
     connected: Arc<AtomicU64>,
 }
@@ -48,6 +50,7 @@ impl Budget {
             inputs: ResourcePool::new(Kind::Service, limits.body_memory_max / 2),
             responses: ResourcePool::new(Kind::Responses, limits.answer_memory_max),
             groups: ResourcePool::new(Kind::Service, limits.answer_memory_max / 4),
+            windows: ResourcePool::new(Kind::Service, limits.window_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
         }

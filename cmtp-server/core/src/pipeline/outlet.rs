@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::stops::{StopSignal, Stops};
+use crate::pipeline::windows::Windows;
 
 /// The sending side of a request stream.
 pub(crate) struct Outlet<'a> {
@@ -28,8 +29,8 @@ pub(crate) struct Outlet<'a> {
 
 /// The receiver of a response.
 pub(crate) enum Recipient<'a> {
-    /// A request stream, and the STOP frames of its connection.
-    Quic(&'a mut SendStream, &'a Stops),
+    /// A request stream, and the STOP frames and windows of its connection.
+    Quic(&'a mut SendStream, &'a Stops, &'a Windows),
     /// The HTTPS listener.
     InNode(&'a LocalRequest),
     /// The HTTPS listener, which has missed a part and so must get no later one.
@@ -47,7 +48,9 @@ impl<'a> Outlet<'a> {
     /// Starts to accept a STOP frame for this stream.
     pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
         match &self.caller {
-            Recipient::Quic(stream, stops) => stops.watch(VarInt::from(stream.id()).into_inner()),
+            Recipient::Quic(stream, stops, _) => {
+                stops.watch(VarInt::from(stream.id()).into_inner())
+            }
             Recipient::InNode(request) | Recipient::Stalled(request) => {
                 StopSignal::new(request.stop.clone())
             }
@@ -80,8 +83,8 @@ impl<'a> Outlet<'a> {
     /// the caller has left.
     pub(crate) async fn write(&mut self, mut bytes: Bytes) -> Result<(), Fault> {
         let ends = || Instant::now() + self.answer_timeout;
-        let stream = match &mut self.caller {
-            Recipient::Quic(stream, _) => stream,
+        let (stream, windows) = match &mut self.caller {
+            Recipient::Quic(stream, _, windows) => (stream, windows),
             // [IDM-12] It never sends an id twice, and so gets no recorded response.
             Recipient::InNode(_) => return Err(Fault::Internal),
             Recipient::Stalled(_) => return Err(Fault::Timeout),
@@ -90,8 +93,9 @@ impl<'a> Outlet<'a> {
         while !bytes.is_empty() {
             let piece =
                 if bytes.len() < 2 * PIECE { mem::take(&mut bytes) } else { bytes.split_to(PIECE) };
+            let length = piece.len();
             match in_time(ends, stream.write_chunk(piece)).await {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) => windows.sent(length),
                 Ok(Err(_stopped_or_lost)) => return Err(Fault::Gone),
                 Err(_elapsed) => return Err(reset_on_timeout(stream)),
             }
@@ -102,7 +106,7 @@ impl<'a> Outlet<'a> {
     /// Waits until the caller stops the stream.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let (stopped, parts) = match &self.caller {
-            Recipient::Quic(stream, _) => (Some(stream.stopped()), None),
+            Recipient::Quic(stream, ..) => (Some(stream.stopped()), None),
             Recipient::InNode(request) | Recipient::Stalled(request) => {
                 (None, Some(request.parts.clone()))
             }

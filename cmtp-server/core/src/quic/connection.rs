@@ -62,7 +62,7 @@ pub async fn serve(
     let stops = Arc::clone(&state.stops);
     let unidirectional = match link {
         Some(link) => {
-            state.raise_limits(&pipeline.limits);
+            state.raise_limits(limits, budget);
             // This function holds the receiver, so the send cannot fail.
             // The checkpoint tells the peer that its link is accepted.
             let _never_closed = sizes.send(link.log_size);

@@ -226,6 +226,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         match in_time(ends, self.recv.read_chunk(READ_MAX, true)).await {
             Ok(Ok(Some(chunk))) => {
                 self.deadline.received(chunk.bytes.len(), Instant::now, self.limits);
+                self.state.windows.received(chunk.bytes.len());
                 self.reader.push_bytes(chunk.bytes);
                 Ok(true)
             }
@@ -247,8 +248,11 @@ impl<'a, 'n> Incoming<'a, 'n> {
             return Ok(());
         }
         let mut wait_start = None;
+        let mut pause = None;
+        let state = self.state;
         let ends = || {
             wait_start = Some(Instant::now());
+            pause = state.windows.pause(self.limits.stream_window);
             self.deadline.expires_at(false)
         };
         let reserved = if self.origin.is_some() || self.assembler.open_layer().is_some() {
@@ -260,6 +264,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             // Reserve the whole frame, so that two half-read heads cannot deadlock.
             in_time(ends, self.head_memory.reserve(frame)).await
         };
+        drop(pause);
         if let Some(wait_start) = wait_start {
             self.has_waited = true;
             self.deadline.paused(wait_start.elapsed());

@@ -91,7 +91,7 @@ async fn respond<'n>(
     let credentials = &state.credentials;
     let on_wait = || state.begin_wait(limits);
     let outlet = Outlet {
-        caller: Recipient::Quic(send, &state.stops),
+        caller: Recipient::Quic(send, &state.stops, &state.windows),
         answer_timeout: limits.answer_timeout,
         on_wait: &on_wait,
     };
@@ -122,7 +122,7 @@ async fn respond<'n>(
         request.read_head().await?;
         let mut verdict = pipeline.evaluate(&live, credentials, request.head()?);
         if verdict.has_token() {
-            state.raise_limits(limits);
+            state.raise_limits(limits, &pipeline.budget);
         }
         // Only a request with a token waits for the services. They need the node's own session,
         // which starts without one.

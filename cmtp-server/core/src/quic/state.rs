@@ -15,6 +15,7 @@ use crate::limits::Limits;
 use crate::pipeline::budget::Budget;
 use crate::pipeline::credentials::{Credentials, CredentialsConfig};
 use crate::pipeline::stops::Stops;
+use crate::pipeline::windows::Windows;
 use crate::quic::fair_queue::FairQueue;
 use crate::quic::outbox::{Deliveries, Outbox};
 use crate::transport::Transport;
@@ -27,6 +28,7 @@ pub(crate) struct ConnectionState {
     /// Memory for incomplete request heads.
     pub(crate) heads: ConnectionMemory,
     pub(crate) stops: Arc<Stops>,
+    pub(crate) windows: Windows,
     queue: Arc<FairQueue>,
     outbox: Outbox,
     /// Number of waiting requests.
@@ -75,6 +77,7 @@ impl ConnectionState {
             connection,
             heads: ConnectionMemory::new(limits.head_memory_max),
             stops: Arc::default(),
+            windows: Windows::default(),
             queue,
             outbox: Outbox::default(),
             waiting: AtomicU64::new(0),
@@ -145,6 +148,7 @@ impl ConnectionState {
         self.update_stream_limit(limits);
         let (deliveries, is_busy) = self.outbox.sweep(limits.answer_timeout);
         self.count(deliveries);
+        self.windows.sweep(is_busy);
         is_busy
     }
 
@@ -165,18 +169,15 @@ impl ConnectionState {
     }
 
     /// Raises the stream limit and the windows once a token is accepted.
-    pub(crate) fn raise_limits(&self, limits: &Limits) {
+    pub(crate) fn raise_limits(&self, limits: &Limits, budget: &Budget) {
         if *self.accepted.borrow() {
             return;
         }
         self.accepted.send_replace(true);
         self.update_stream_limit(limits);
-        if limits.connection_window > limits.stranger_window {
-            // [LIM-11] One upload that waits for memory would otherwise block all other streams.
-            let raised = limits.connection_window * limits.stream_window / limits::STREAM_WINDOW;
-            self.connection.set_receive_window(window(raised.max(limits.connection_window)));
-            self.connection.set_send_window(limits.connection_window);
-        }
+        let base = limits.connection_window.max(limits.stranger_window);
+        let payer = budget.windows.portion(&self.credentials.account);
+        self.windows.raise(&self.connection, base, &payer);
     }
 
     /// Sets the connection's limit on request streams to its current share.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aws_lc_rs::{hkdf, hmac, rand};
+use cmtp_base::enlarge_buffers;
 use cmtp_base::tunnel::configure_transport;
 use cmtp_codec::SignatureError;
 use cmtp_server_core::pipeline::fault::code;
@@ -16,7 +17,7 @@ use cmtp_server_core::quic::gate::Gate;
 use cmtp_server_core::quic::state::window;
 use cmtp_server_core::transport::Transport;
 use cmtp_server_store::node_keys::NodeKeys;
-use cmtp_spec::{CloseCode, binding, limits};
+use cmtp_spec::{CloseCode, binding};
 use futures::future::BoxFuture;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
@@ -28,7 +29,7 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::ProducesTickets;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Domain, Socket, Type};
 use tokio::time::timeout;
 
 use crate::Node;
@@ -292,18 +293,6 @@ pub fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
         Ok(socket.into())
     };
     (0..count).map(shared).collect()
-}
-
-/// Makes a socket's buffers large enough to absorb a burst.
-pub fn enlarge_buffers(socket: &UdpSocket) {
-    let buffers = SockRef::from(socket);
-    let wanted = usize::try_from(limits::SOCKET_BUFFER).unwrap_or(usize::MAX);
-    // The system may grant less (Linux: net.core.rmem_max), which only costs speed.
-    let granted = buffers
-        .set_recv_buffer_size(wanted)
-        .and_then(|()| buffers.set_send_buffer_size(wanted))
-        .and_then(|()| buffers.recv_buffer_size());
-    tracing::debug!(?granted, wanted, "UDP buffers");
 }
 
 /// Returns the reason under which a failed handshake is counted.

@@ -336,13 +336,15 @@ async fn handshake(
     // A busy server may answer late, and TCP keepalive finds a dead host.
     builder.keep_alive_timeout(PING_INTERVAL);
     // [LIM-10] The window is memory that no budget covers.
-    builder.initial_stream_window_size(limits::STREAM_WINDOW as u32);
+    builder.initial_stream_window_size(STREAM_WINDOW);
     builder.initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
     tasks.execute(async move { _ = connection.await });
     Ok(Sender::Http2 { sender, scheme, tasks: guard })
 }
 
+/// The bytes of a response that an HTTP/2 server may send ahead.
+const STREAM_WINDOW: u32 = 256 << 10;
 /// h2 counts an unread frame as 256 bytes, and ends the connection at half of this window. That must
 /// allow for a stream's window full of the shortest gRPC messages, which have 5 bytes.
 const CONNECTION_WINDOW: u32 = 32 << 20;

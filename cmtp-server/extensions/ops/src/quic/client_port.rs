@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::enlarge_buffers;
 use cmtp_server_node::listeners::connection_ids::ID_LENGTH;
 use cmtp_server_node::listeners::leased_socket::LeasedSocket;
-use cmtp_server_node::listeners::quic::{
-    Entrance, ListenError, close_now, enlarge_buffers, resetting, sockets,
-};
+use cmtp_server_node::listeners::quic::{Entrance, ListenError, close_now, resetting, sockets};
 use cmtp_server_store::cluster::{Epoch, Peer};
 use cmtp_server_store::node_keys::NodeKeys;
 use futures::future::BoxFuture;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use cmtp_server_node::listeners::quic::enlarge_buffers;
+use cmtp_base::enlarge_buffers;
 use cmtp_server_store::cluster::{Lane, Peer, Transport};
 use cmtp_spec::binding;
 use futures::FutureExt;
