@@ -1,10 +1,12 @@
 //! State watches that start during concurrent writes.
 
 use std::process::Command;
+use std::time::Duration;
 
 use cmtp_client::{Change, RemovalCause, State, Watched};
+use cmtp_spec::Opcode;
 use cmtp_tests::clock::Clock;
-use cmtp_tests::load::{Caller, entries};
+use cmtp_tests::load::{Caller, entries, pieces};
 use cmtp_tests::{Home, Node, binary};
 use futures::future::join_all;
 
@@ -191,5 +193,38 @@ fn checks_of_many_renewed_keys_do_not_hold_up_changes() {
     while watch.line() != "caught-up" {}
     for _ in 0..5_000 {
         assert!(watch.line().ends_with("version 2"));
+    }
+}
+
+#[tokio::test]
+async fn values_are_read_ahead_in_order_and_within_bounds() {
+    let node = Node::start("");
+    let state = State::new(Caller::allowed(&node, &ALL).channel());
+    let reads = || pieces(&node).iter().filter(|it| it.entry.opcode == Opcode::S).count();
+    // The watch reads 64 values ahead, or 4 MiB.
+    for (above, count, size, ahead) in [("0x001", 100, 4, 64), ("0x002", 3, 1_500_000, 2)] {
+        let mut watch = state.watch_with_values(above).await.unwrap();
+        assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
+        let value = |number: u8| vec![b'a' + number % 26; size];
+        let changes: Vec<_> =
+            (0..count).map(|it| (format!("k{it}"), Change::put(value(it)))).collect();
+        for batch in changes.chunks(ahead) {
+            state.write_all(above, batch.to_vec()).await.unwrap();
+        }
+        let before = reads();
+        for number in 0..count {
+            let update = watch.next_update().await.unwrap().unwrap();
+            assert_eq!(Some(update.watched), put(&format!("{above}:k{number}"), 1));
+            assert!(update.value.unwrap() == value(number), "{number}");
+            if number == 0 {
+                let wait = async {
+                    while reads() < before + ahead {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                };
+                tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+                assert_eq!(reads(), before + ahead);
+            }
+        }
     }
 }

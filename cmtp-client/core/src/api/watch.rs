@@ -1,15 +1,15 @@
 //! Watches on State keys. See `cmtp-spec/spec/27-state.md` and `29-events.md`.
 
 mod live_keys;
+mod updates;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::clock;
 use cmtp_base::runtime::{self, Instant, sleep_until};
-use cmtp_spec::Status;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::api::events::{Event, Events, EventsError};
 use crate::api::state::{KeptRow, Presence, State, StateError};
 use crate::api::watch::live_keys::LiveKeys;
+use crate::api::watch::updates::{Updates, WantedValue};
 
 /// A watch on a key and the keys under it, from [`State::watch`](crate::State::watch).
 ///
@@ -47,7 +48,9 @@ pub struct Watch {
     prefix: String,
     changes: Events,
     with_values: bool,
-    ready: VecDeque<Update>,
+    updates: Updates,
+    /// The end of the feed. It is reported after the updates that came before it.
+    end: Option<Result<(), EventsError>>,
     /// Versions of the initially listed keys. The feed starts before the list and may repeat them.
     listed: HashMap<String, u64>,
     live: LiveKeys,
@@ -111,13 +114,14 @@ pub(crate) struct Listed {
 
 impl Watch {
     pub(crate) fn new(state: State, prefix: &str, changes: Events, with_values: bool) -> Self {
-        let (ready, listed, live) = Default::default();
+        let (listed, live) = Default::default();
         Self {
+            updates: Updates::new(state.clone()),
             state,
             prefix: prefix.to_owned(),
             changes,
             with_values,
-            ready,
+            end: None,
             listed,
             live,
             must_list: false,
@@ -129,12 +133,15 @@ impl Watch {
     pub(crate) fn after(mut self, listed: Vec<Listed>) -> Self {
         for Listed { row, value } in listed {
             let (key, version) = (key_of(&row.target), row.version);
-            self.live.put(&key, version, row.expires.as_deref().and_then(micros));
+            let expires = row.expires.as_deref().and_then(micros);
+            self.live.put(&key, version, expires);
             self.listed.insert(key.clone(), version);
             let value = value.filter(|_| self.with_values);
-            self.ready.push_back(Update { value, ..Update::new(Watched::Put { key, version }) });
+            let wanted = self.wanted(row.size, expires).filter(|_| value.is_none());
+            self.updates
+                .push(Update { value, ..Update::new(Watched::Put { key, version }) }, wanted);
         }
-        self.ready.push_back(Update::new(Watched::CaughtUp));
+        self.updates.push(Update::new(Watched::CaughtUp), None);
         self
     }
 
@@ -153,7 +160,13 @@ impl Watch {
     /// # Errors
     /// [`EventsError`].
     pub async fn next_update(&mut self) -> Result<Option<Update>, EventsError> {
-        while self.ready.is_empty() {
+        loop {
+            if self.end.is_some() {
+                return match self.updates.next().await {
+                    Some(update) => Ok(Some(update?)),
+                    None => self.end.take().transpose().map(|_| None),
+                };
+            }
             // Changes that have arrived go first: they may renew a key, or bring further erasure
             // notices.
             let is_idle = !self.changes.is_at_hand();
@@ -167,17 +180,25 @@ impl Watch {
                 sleep_until(checks_resume).await;
                 wait_until(check_at).await;
             };
+            let has_room = self.updates.has_room();
             tokio::select! {
                 biased;
+                Some(update) = self.updates.next() => return Ok(Some(update?)),
                 () = is_due => self.check_due().await?,
-                event = self.changes.next() => match event? {
-                    Some(event) => self.apply(&event)?,
-                    None => return Ok(None),
-                },
+                event = self.changes.next(), if has_room => {
+                    self.end = match event {
+                        Ok(Some(event)) => self.apply(&event).err().map(Err),
+                        ended => Some(ended.map(drop)),
+                    };
+                }
             }
         }
-        self.read_value().await?;
-        Ok(self.ready.pop_front())
+    }
+
+    /// Describes the value of a put, if this watch reports values.
+    fn wanted(&self, size: Option<u64>, expires: Option<u64>) -> Option<WantedValue> {
+        let wanted = WantedValue { size: size.unwrap_or_default(), has_ttl: expires.is_some() };
+        self.with_values.then_some(wanted)
     }
 
     fn apply(&mut self, event: &Event) -> Result<(), EventsError> {
@@ -197,14 +218,15 @@ impl Watch {
             return Some(());
         }
         self.listed.remove(&key);
-        let watched = if change["size"].is_null() {
+        if change["size"].is_null() {
             self.live.remove(&key);
-            Watched::Delete { key, version }
+            self.updates.push(Update::new(Watched::Delete { key, version }), None);
         } else {
-            self.live.put(&key, version, change["expires"].as_str().and_then(micros));
-            Watched::Put { key, version }
-        };
-        self.ready.push_back(Update::new(watched));
+            let expires = change["expires"].as_str().and_then(micros);
+            self.live.put(&key, version, expires);
+            let wanted = self.wanted(change["size"].as_u64(), expires);
+            self.updates.push(Update::new(Watched::Put { key, version }), wanted);
+        }
         Some(())
     }
 
@@ -221,6 +243,7 @@ impl Watch {
     async fn check_due(&mut self) -> Result<(), StateError> {
         let keys: Vec<_> = self.live.due(clock::now()).take(CONCURRENT_CHECKS).cloned().collect();
         let found = try_join_all(keys.iter().map(|key| self.state.presence(key))).await?;
+        let mut is_any_gone = false;
         for (key, presence) in keys.into_iter().zip(found) {
             let Some(live) = self.live.get(&key) else { continue };
             let cause = match presence {
@@ -242,29 +265,13 @@ impl Watch {
             };
             self.live.remove(&key);
             let watched = Watched::Delete { key, version: live.version };
-            self.ready.push_back(Update { cause, ..Update::new(watched) });
+            self.updates.push(Update { cause, ..Update::new(watched) }, None);
+            is_any_gone = true;
         }
         // These keys stay due until the feed brings their renewal, so the checks must leave time to
         // read it.
-        if self.ready.is_empty() {
+        if !is_any_gone {
             self.checks_resume = Instant::now() + CHECK_PAUSE;
-        }
-        Ok(())
-    }
-
-    /// Reads the value of the next update, if it is wanted and missing.
-    async fn read_value(&mut self) -> Result<(), StateError> {
-        let update = self.ready.front_mut().filter(|it| self.with_values && it.value.is_none());
-        let Some(Update { watched: Watched::Put { key, version }, value, cause }) = update else {
-            return Ok(());
-        };
-        *value = match self.state.get_version(key, *version).await {
-            Err(StateError::Refused(response)) if response.status() == Status::ERASED => None,
-            kept => kept?.map(|kept| kept.data),
-        };
-        if value.is_none() {
-            let has_ttl = self.live.get(key).is_some_and(|live| live.expires.is_some());
-            *cause = Some(if has_ttl { RemovalCause::Expired } else { RemovalCause::Erased });
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Like [`State::watch`], but [`Watch::next_update`] returns each value too. Small values
-    /// arrive with the list of keys.
+    /// arrive with the list of keys, and the others are read up to 64 at a time.
     ///
     /// # Errors
     /// [`StateError`].
