@@ -60,6 +60,28 @@ async fn a_page_that_ends_among_hidden_keys_has_an_opaque_cursor() {
 }
 
 #[tokio::test]
+async fn a_page_grows_to_its_limit_unless_its_keys_are_long() {
+    let scene = Scene::new("").await;
+    let long = vec!["x".repeat(60); 10].join(":");
+    for (above, counts) in
+        [("0x001".to_owned(), &[4000][..]), (format!("0x002:{long}"), &[3000, 1000])]
+    {
+        for thousand in 0..4 {
+            let keys = (0..1000).map(|it| format!("{thousand}-{it}"));
+            batch(&scene, &format!("0xSW:{above}"), keys).await;
+        }
+        let count = |page: &Answer| json(page)["keys"].as_array().unwrap().len();
+        let target = format!("0xS:{above}");
+        assert_eq!(count(&call(&scene.owner, &target, &[LIST]).await), 1000);
+        let pages = pages(&scene.owner, &target, "10000").await;
+        assert_eq!(pages.iter().map(count).collect::<Vec<_>>(), counts);
+    }
+    let (reader, _) = scene.connect("--read 0xS:**").await;
+    let state = State::new(reader.channel());
+    assert_eq!(state.list_pages("0x001").count().await, 1);
+}
+
+#[tokio::test]
 async fn groups_are_listed_in_pages_without_forbidden_ones() {
     // [GRP-6]
     let scene = Scene::new("").await;

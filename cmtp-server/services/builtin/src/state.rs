@@ -150,7 +150,7 @@ impl Reader for State {
         if !is_below(call.target, call.origin) {
             return self.read_key(call, context.budget).await;
         }
-        let mut page = list::keys(&self.rows, call, &(context.rights)())?;
+        let mut page = list::keys(&self.rows, call, (context.rights)(), context.budget).await?;
         inline::add_values(&mut page.keys, &self.values, call, context.budget).await?;
         Ok(page.reply())
     }

@@ -25,17 +25,16 @@ pub(super) struct ListRow {
 }
 
 impl State {
-    /// Like [`State::list`], but yields each page of up to 1,000 keys as it arrives. A page may be
+    /// Like [`State::list`], but yields each page of up to 10,000 keys as it arrives. A page may be
     /// empty.
     pub fn list_pages(&self, above: &str) -> impl Stream<Item = Result<Vec<KeptRow>, StateError>> {
-        let pages = self.pages(above, vec![("verb", "list".to_owned())]);
+        let pages = self.pages(above, listing("list"));
         pages.map_ok(|rows| rows.into_iter().map(|row| row.kept).collect())
     }
 
     /// Collects the rows of all pages.
     pub(super) async fn rows(&self, key: &str, verb: &str) -> Result<Vec<KeptRow>, StateError> {
-        let rows: Vec<ListRow> =
-            self.pages(key, vec![("verb", verb.to_owned())]).try_concat().await?;
+        let rows: Vec<ListRow> = self.pages(key, listing(verb)).try_concat().await?;
         Ok(rows.into_iter().map(|row| row.kept).collect())
     }
 
@@ -61,6 +60,11 @@ impl ListRow {
         let bytes = || BASE64.decode(self.base64.take()?.as_bytes()).ok();
         self.data.take().map(String::into_bytes).or_else(bytes).map(Bytes::from)
     }
+}
+
+/// Returns the fields of a read with `verb` that asks for the largest pages.
+pub(super) fn listing(verb: &str) -> Vec<(&'static str, String)> {
+    vec![("verb", verb.to_owned()), ("limit", "10000".to_owned())]
 }
 
 const AFTER: &str = "after";

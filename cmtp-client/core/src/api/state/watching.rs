@@ -7,6 +7,7 @@ use cmtp_spec::{JournalMode, Opcode, Status};
 use futures::TryStreamExt;
 
 use crate::api::events::{Beginning, Events};
+use crate::api::state::pages::listing;
 use crate::api::state::{KeptRow, State, StateError, target};
 use crate::api::watch::{Listed, Watch};
 use crate::message::request::Request;
@@ -48,9 +49,11 @@ impl State {
         // The feed starts before the keys are read, so no change falls between the two.
         let changes = self.changes_from_now(key).await?.with_erasures();
         let mut listed = Vec::from_iter(self.own_row(key).await?);
-        // [EVT-10]
-        let include = with_values.then(|| ("include", "values".to_owned()));
-        let fields = [("verb", "list".to_owned())].into_iter().chain(include).collect();
+        let fields = match with_values {
+            // [EVT-10] A larger page would not carry more values.
+            true => vec![("verb", "list".to_owned()), ("include", "values".to_owned())],
+            false => listing("list"),
+        };
         let mut pages = pin!(self.pages(key, fields));
         while let Some(rows) = pages.try_next().await? {
             listed.extend(

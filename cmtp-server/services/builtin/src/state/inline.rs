@@ -9,7 +9,7 @@ use cmtp_server_store::share::pool::Portion;
 use data_encoding::BASE64;
 use tokio::time::Instant;
 
-use crate::state::list::{Inline, ListRow};
+use crate::state::list::{Inline, ListRow, bytes_of};
 use crate::state::values::Values;
 
 impl Inline {
@@ -41,7 +41,7 @@ pub(super) async fn add_values(
     }
     // [LIM-10] The rows stay in memory while values are read. If the budget is exhausted, the
     // caller has to fetch the values separately.
-    if budget.take(rows.iter().map(|row| row.target.len() as u64 + ROW_BYTES).sum()).is_err() {
+    if budget.take(bytes_of(rows)).is_err() {
         return Ok(());
     }
     let (mut left, deadline) = (PAGE_BYTES, Instant::now() + PAGE_TIME);
@@ -65,5 +65,3 @@ const VALUE_BYTES: u64 = 16 << 10;
 const PAGE_BYTES: u64 = 1 << 20;
 /// Time limit for reading the values of a page, well below the request deadline.
 const PAGE_TIME: Duration = Duration::from_secs(5);
-/// Maximum size of a row in bytes, excluding its target and value.
-const ROW_BYTES: u64 = 160;

@@ -7,6 +7,7 @@ use cmtp_server_core::service::order::{View, key, prefix_end};
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::clock;
 use cmtp_server_store::refusal::Refusal;
+use cmtp_server_store::share::pool::Portion;
 use cmtp_spec::Opcode;
 use serde::Serialize;
 
@@ -72,12 +73,15 @@ impl Verb {
 }
 
 /// Returns a page of the keys below the target that the caller may read.
-pub(super) fn keys(
+pub(super) async fn keys(
     rows: &Rows,
     call: &Call<'_>,
-    caller_rights: &CallerRights,
+    caller_rights: CallerRights,
+    budget: &mut Portion<'_>,
 ) -> Result<Page, Refusal> {
-    let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
+    let view = View::durable(rows.index());
+    let now = clock::now();
+    let limit = limit(call, MAX_SCANNED)?;
     let below = key_prefix(&format!("{}:", key(call.target)));
     let below = below.strip_suffix(&[0]).unwrap_or(&below);
     let end = prefix_end(below.to_vec());
@@ -90,17 +94,24 @@ pub(super) fn keys(
         let row = view.first(from.as_slice().max(below)..&end)?;
         let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
         let target = format!("{}:{key}", Opcode::S);
+        let mut has_grown = false;
         // [STT-5] Each key is authorized as if it were the target.
         if let KeyState::Value(version) = rows.key_state(&view, &key, now)?
             && Fqmn::parse_target(&target).is_ok_and(|it| caller_rights.may(&it))
         {
-            if page.keys.len() == limit {
+            let is_step = !page.keys.is_empty() && page.keys.len().is_multiple_of(PAGE);
+            if page.keys.len() == limit || is_step && !page.may_grow(budget) {
                 page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());
                 return Ok(page);
             }
             page.keys.push(ListRow::new(target, version));
+            has_grown = is_step;
         }
         last = key;
+        if has_grown {
+            // A large page delays other requests no longer than a default one.
+            tokio::task::yield_now().await;
+        }
     }
     // [STT-5] The last key that was examined may be a hidden one.
     page.next = Some(cursor::seal(rows, call, &last)?);
@@ -109,7 +120,7 @@ pub(super) fn keys(
 
 /// Returns a page of the key's versions, newest first.
 pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
-    let (key, limit, after) = (key(call.target), limit(call)?, number(call.origin, AFTER)?);
+    let (key, limit, after) = (key(call.target), limit(call, PAGE)?, number(call.origin, AFTER)?);
     let mut page = Page::default();
     let mut found = rows.versions(&View::durable(rows.index()), &key, after, limit + 1)?;
     if found.is_empty() {
@@ -123,15 +134,26 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
     Ok(page.reply())
 }
 
-fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
-    let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
-    if limit == 0 {
-        return Err(Refusal::bad_request("the field limit is 0; use 1 to 1000"));
+fn limit(call: &Call<'_>, max: usize) -> Result<usize, Refusal> {
+    match number(call.origin, LIMIT)? {
+        None => Ok(PAGE),
+        Some(0) => Err(Refusal::bad_request(format!("the field limit is 0; use 1 to {max}"))),
+        Some(limit) => Ok(usize::try_from(limit).unwrap_or(max).min(max)),
     }
-    Ok(usize::try_from(limit).unwrap_or(usize::MAX))
+}
+
+/// Returns the memory that `rows` take without their values.
+pub(super) fn bytes_of(rows: &[ListRow]) -> u64 {
+    rows.iter().map(|row| row.target.len() as u64 + ROW_BYTES).sum()
 }
 
 impl Page {
+    /// [LIM-10] Returns whether the page may get further rows, and then charges the last [`PAGE`] of them.
+    fn may_grow(&self, budget: &mut Portion<'_>) -> bool {
+        let last = &self.keys[self.keys.len().saturating_sub(PAGE)..];
+        bytes_of(&self.keys) < MAX_GROWN_BYTES && budget.take(bytes_of(last)).is_ok()
+    }
+
     pub(super) fn reply(&self) -> Reply {
         Reply::ok("application/json", serde_json::to_string(self).unwrap_or_default())
     }
@@ -154,7 +176,11 @@ impl ListRow {
 
 /// Origin field that sets the page size.
 const LIMIT: &str = "limit";
-/// Maximum number of rows in a page.
-const PAGE: u64 = 1000;
+/// Default number of rows in a page, and the maximum in a history.
+const PAGE: usize = 1000;
+/// Size at which a page stops growing: 10,000 rows with targets of 50 bytes.
+const MAX_GROWN_BYTES: u64 = 2 << 20;
+/// Maximum size of a row in bytes, excluding its target and value.
+const ROW_BYTES: u64 = 160;
 /// Maximum number of keys examined for one page.
 const MAX_SCANNED: usize = 10_000;
