@@ -90,9 +90,9 @@ pub use cmtp_client_core::{
     KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, KnownPeers, KnownPeersError,
     Lines, LinkConfig, LinkError, LinkResponse, ListedPeer, LogBroken, LogSeen, Member, NodeUrl,
     PeerLink, PeerLookupError, PeerRef, PeerRefError, Pending, PendingError, PrepareError,
-    PreparedRequest, RemovalCause, Request, RestoreError, Settings, State, StateError, Streaming,
-    TlsError, Token, TokenError, Trust, TunnelFault, Untrusted, UntrustedLog, Update, UrlError,
-    Watch, Watched, WriteObserver, WriteProgress, salvage,
+    PreparedRequest, PublishError, RemovalCause, Request, RestoreError, Settings, State,
+    StateError, Streaming, TlsError, Token, TokenError, Trust, TunnelFault, Untrusted,
+    UntrustedLog, Update, UrlError, Watch, Watched, WriteObserver, WriteProgress, salvage,
 };
 #[cfg(feature = "keyring")]
 pub use cmtp_client_core::{

@@ -1,6 +1,7 @@
 //! Followers of channels and change feeds, and the routes to them. See
 //! `cmtp-spec/spec/29-events.md`.
 
+mod ordered;
 mod output;
 mod pace;
 pub(crate) mod program;

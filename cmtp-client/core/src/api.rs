@@ -9,5 +9,6 @@ pub(crate) mod group;
 #[cfg(feature = "names")]
 pub(crate) mod names;
 pub(crate) mod peers;
+pub(crate) mod publish;
 pub(crate) mod state;
 pub(crate) mod watch;

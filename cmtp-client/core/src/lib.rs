@@ -41,6 +41,7 @@ pub use crate::api::group::{Delivery, Group, Member};
 #[cfg(feature = "names")]
 pub use crate::api::names::{NameAction, NameError};
 pub use crate::api::peers::{ListedPeer, PeerLookupError};
+pub use crate::api::publish::PublishError;
 pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::api::watch::{RemovalCause, Update, Watch, Watched};
 pub use crate::connection::Connection;

@@ -25,6 +25,7 @@ use crate::share::holders::Holders;
 use crate::writes::rows::WriteRecord;
 pub use crate::writes::rows::forgotten;
 pub use crate::writes::rows::forgotten_row;
+pub use crate::writes::rows::has_outcome;
 pub use crate::writes::rows::id_of;
 pub use crate::writes::rows::is_renewal;
 pub use crate::writes::rows::rows;

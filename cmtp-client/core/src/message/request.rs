@@ -141,6 +141,18 @@ impl Request {
         self
     }
 
+    pub(crate) const fn target(&self) -> &Fqmn {
+        &self.target
+    }
+
+    pub(crate) fn body_len(&self) -> usize {
+        self.body.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub(crate) const fn is_repeatable(&self) -> bool {
+        self.id.is_some()
+    }
+
     pub(crate) const fn span(&self) -> Duration {
         self.valid_for
     }

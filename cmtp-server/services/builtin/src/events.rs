@@ -12,6 +12,7 @@ mod lines;
 mod options;
 mod position;
 mod publication;
+mod publish;
 mod recent;
 mod start_point;
 pub mod store;

@@ -91,6 +91,11 @@ pub fn is_renewal(piece: &Record) -> bool {
     piece.entry.opcode == Opcode::IW && target() == Some(SessionTarget::Renew)
 }
 
+/// Returns whether the outcome of a caller's write is durable. A rejection has none.
+pub fn has_outcome(index: &Index, caller: &PublicKey, message_id: &[u8; 16]) -> io::Result<bool> {
+    Ok(WriteRecord::find(index, caller, message_id)?.is_some_and(|record| record.has_outcome))
+}
+
 /// Returns the intents of writes that have no outcome yet.
 pub fn unfinished(index: &Index) -> io::Result<Vec<Vec<u64>>> {
     let intent = |key: Vec<u8>| Some(vec![u64::from_be_bytes(*key.last_chunk()?)]);

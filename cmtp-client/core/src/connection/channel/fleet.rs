@@ -82,7 +82,7 @@ impl Channel {
     }
 
     /// Returns the channel's own connection, if it is open and this channel may use it.
-    pub(super) fn open_connection(&self) -> Option<Connection> {
+    pub(crate) fn open_connection(&self) -> Option<Connection> {
         match self.only {
             Some(node) => self.inner.nodes.connection_to(node),
             None => self.inner.state.try_lock().ok()?.open(),

@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::Field;
 use cmtp_codec::journal::Record;
 use cmtp_server_core::service::fields::{GROUP, VERB, check_plain, check_unique, text};
-use cmtp_server_core::service::order::{Command, Decision, View, key};
-use cmtp_server_core::service::plan::{Context, Plan, PlanRequest, Planner, Reader};
+use cmtp_server_core::service::order::{View, key};
+use cmtp_server_core::service::plan::{Context, Handling, Plan, PlanRequest, Planner, Reader};
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::index::Row;
 use cmtp_server_store::journal::Follower;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::pool::{Account, Portion};
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_spec::Status;
 use futures::stream;
 use serde_json::json;
 
@@ -24,6 +23,7 @@ use crate::events::lines::Event;
 use crate::events::options;
 use crate::events::position::{EventHistory, ResumePosition};
 use crate::events::publication::published;
+use crate::events::publish::{PUBLISH, Publish, Stages};
 use crate::events::start_point::{FROM, StartPoint};
 use crate::events::store::{self, EventStore, PAGE, Signal};
 use crate::state::Rows;
@@ -34,12 +34,7 @@ pub struct Channels {
     store: EventStore,
     feeds: Arc<Feeds>,
     groups: Groups,
-}
-
-/// A write that publishes one event.
-struct Publish {
-    store: EventStore,
-    channel: String,
+    stages: Arc<Stages>,
 }
 
 /// A follower's position in a channel.
@@ -55,7 +50,7 @@ impl Channels {
     pub fn new(rows: Rows, journal: Follower) -> Self {
         let feeds = Arc::new(Feeds::new(journal.clone(), Arc::clone(rows.index())));
         let store = EventStore::new(rows, journal);
-        Self { groups: Groups::new(store.clone()), store, feeds }
+        Self { groups: Groups::new(store.clone()), store, feeds, stages: Arc::default() }
     }
 
     /// [GRP-14] Records how the stream that began at entry `begin` ended before this start, if it was a member's.
@@ -70,21 +65,18 @@ impl Channels {
         self.groups.awaits_members()
     }
 
-    fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
+    fn write(&self, call: &Call<'_>) -> Result<Plan<'_>, Refusal> {
         if call.args().is_some() {
             let detail = "an event is the body of its request; send it with --data";
             return Err(Refusal::bad_request(detail));
         }
-        if let Some(verb) = text(call.origin, VERB)? {
-            return Ok(Box::new(GroupCommand::read(&self.groups, call, verb)?));
+        if let Some(verb) = text(call.origin, VERB)?.filter(|verb| *verb != PUBLISH) {
+            let command = GroupCommand::read(&self.groups, call, verb)?;
+            return Ok(Plan::sequenced(Ok(Box::new(command))));
         }
-        let channel = key(call.target);
-        // [EVT-9] The event would be unreadable.
-        if channel == AUDIT {
-            let detail = "the channel audit is reserved for the node; publish on another channel";
-            return Err(Refusal::bad_request(detail));
-        }
-        Ok(Box::new(Publish { store: self.store.clone(), channel }))
+        let publish = Publish::read(&self.store, &self.stages, call)?;
+        let if_late = Some("the node has too many queued writes");
+        Ok(Plan::new(publish, Handling { if_late, ..Handling::default() }))
     }
 
     fn follow(&self, call: &Call<'_>, budget: &Portion<'_>) -> Result<Reply, Refusal> {
@@ -111,7 +103,7 @@ impl Planner for Channels {
     fn plan(&self, &PlanRequest { call, .. }: &PlanRequest<'_>) -> Result<Plan<'_>, Refusal> {
         let is_for_group =
             || call.origin.fields().any(|it| [GROUP, VERB].contains(&it.name.as_str()));
-        // [MSH-14] Groups do not take forwarded requests.
+        // [MSH-14] [EVT-11] Groups and verbs do not take forwarded requests.
         if call.peer().is_some() && is_for_group() {
             let detail = "consumer groups cannot be used through a peer";
             return Err(Refusal::new(Status::NOT_IMPLEMENTED, detail));
@@ -119,7 +111,7 @@ impl Planner for Channels {
         check_unique(call.origin)?;
         check_plain(call)?;
         let mut plan = match call.target.is_write() {
-            true => Plan::sequenced(self.command(call)),
+            true => self.write(call).unwrap_or_else(|refusal| Plan::sequenced(Err(refusal))),
             false => Plan::stored(self),
         };
         plan.handling.seals_head = true;
@@ -189,26 +181,8 @@ impl ChannelTail {
     }
 }
 
-impl Command for Publish {
-    fn decide(&self, view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
-        // [EVT-1] [LOG-33] Each event gets the next sequence number.
-        let floor = self.store.rows().floors()?.newest();
-        let sequence = self.store.last(view, &self.channel)?.max(floor) + 1;
-        let fields = vec![Field::number(FieldIndex::SEQUENCE, sequence)];
-        let reply = Reply { fields, ..Reply::empty(Status::CREATED) };
-        Ok(Decision { reply, rows: store::rows(&self.channel, sequence) })
-    }
-
-    fn recorded(&self, _entry: u64) {
-        self.store.changed(&self.channel);
-    }
-}
-
 /// Returns the index rows of a publication or group write during journal replay.
 pub fn replay(state_rows: &Rows, piece: &Record) -> Vec<Row> {
     let event = published(piece).map(|(channel, sequence, _)| store::rows(&channel, sequence));
     event.unwrap_or_else(|| groups::replay(state_rows, piece))
 }
-
-/// Reserved name of the channel on which the node streams its journal.
-const AUDIT: &str = "audit";

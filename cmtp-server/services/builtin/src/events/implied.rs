@@ -7,6 +7,7 @@ use cmtp_server_core::service::order::key;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::Opcode;
 
+use crate::events::publish::PUBLISH;
 use crate::names;
 
 /// Returns the second target of a request, if it has one, and the action that needs it.
@@ -18,7 +19,8 @@ pub(super) fn target(call: &Call<'_>) -> Result<Option<(Fqmn, &'static str)>, Re
         (true, false) => (names::followed(call.target), "following these changes"),
         (false, true) => {
             let group = path.rsplit_once(':');
-            let Some(((channel, _), _verb)) = group.zip(text(call.origin, VERB)?) else {
+            let verb = text(call.origin, VERB)?.filter(|verb| *verb != PUBLISH);
+            let Some(((channel, _), _verb)) = group.zip(verb) else {
                 return Ok(None);
             };
             // [GRP-1] A group's write has the target of a publication, so the right to publish is
