@@ -25,6 +25,8 @@ pub struct Error {
     pub retry_after: Option<u64>,
     /// The verified response, which has the proof. A rejected subscription has none.
     pub response: Option<Box<Response>>,
+    /// For [`Node::publish_all`](crate::Node::publish_all): how many events were published before the error.
+    pub published: Option<u64>,
 }
 
 /// The category of an [`Error`]. It is exhaustive, because each has a class in each language.
@@ -57,7 +59,15 @@ impl Error {
     /// Creates an error without a response.
     pub fn new(kind: ErrorKind, cause: impl ToString) -> Self {
         let message = printable(&cause.to_string());
-        Self { kind, message, status: None, remedy: None, retry_after: None, response: None }
+        Self {
+            kind,
+            message,
+            status: None,
+            remedy: None,
+            retry_after: None,
+            response: None,
+            published: None,
+        }
     }
 
     pub(crate) fn closed() -> Self {

@@ -1,11 +1,13 @@
 //! Event channels and consumer groups.
 
+use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use cmtp_client::{Answer, Beginning, ChannelError, Event, Events, Request};
+use cmtp_client::{Answer, Beginning, ChannelError, Event, Events, PublishError, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
+use futures::{StreamExt, stream};
 
 use crate::error::Error;
 use crate::feed::Feed;
@@ -46,14 +48,48 @@ impl Node {
         data: Bytes,
         key: Option<String>,
     ) -> Result<Option<u64>, Error> {
-        let key = key.map(|key| Field::new("key", key)).transpose();
-        let key = key.map_err(|error| Error::usage(format!("invalid key: {error}")))?;
-        let build = |request: Request| match key {
-            Some(key) => request.body(data).field(key),
-            None => request.body(data),
-        };
+        let key = key_field(key)?;
+        let build = |request| event(request, data, key);
         let response = self.send(channel_target("0xEW", channel)?, build).await?;
         Ok(response.0.number(FieldIndex::SEQUENCE))
+    }
+
+    /// Like [`Node::publish`], for many events, in order and without a round trip for each.
+    ///
+    /// It stops at the first event that fails. [`Error::published`] counts the events before it.
+    pub async fn publish_all(
+        &self,
+        channel: &str,
+        events: Vec<Bytes>,
+        key: Option<String>,
+    ) -> Result<Vec<Option<u64>>, Error> {
+        let key = key_field(key)?;
+        let target = channel_target("0xEW", channel)?;
+        self.check_open()?;
+        let request = |data| event(Request::new(target.clone()), data, key.clone());
+        let requests: Vec<Request> = events.into_iter().map(request).collect();
+        let mut numbers = Vec::with_capacity(requests.len());
+        let mut responses = pin!(self.channel()?.publish_all(stream::iter(requests)));
+        while let Some(result) = responses.next().await {
+            let unknown = result.as_ref().err().map_or(0, PublishError::unknown);
+            let result = match result {
+                Ok(response) => Ok(response),
+                Err(PublishError::Refused { response, .. }) => Ok(*response),
+                Err(PublishError::Channel { error, .. }) => Err(error),
+            };
+            match self.checked(result, true) {
+                Ok(response) => numbers.push(response.0.number(FieldIndex::SEQUENCE)),
+                Err(mut error) => {
+                    error.published = Some(numbers.len() as u64);
+                    error.message += &format!("; events published: {}", numbers.len());
+                    if unknown > 0 {
+                        error.message += &format!(", and possibly the next {unknown}");
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        Ok(numbers)
     }
 
     /// Creates a subscription that begins at `start`.
@@ -195,6 +231,15 @@ impl Group {
         self.node.check_open()?;
         self.node.checked(call.await, true).map(drop)
     }
+}
+
+fn key_field(key: Option<String>) -> Result<Option<Field>, Error> {
+    let key = key.map(|key| Field::new("key", key)).transpose();
+    key.map_err(|error| Error::usage(format!("invalid key: {error}")))
+}
+
+fn event(request: Request, data: Bytes, key: Option<Field>) -> Request {
+    key.into_iter().fold(request.body(data), Request::field)
 }
 
 /// Parses a channel, which may have its opcode.

@@ -107,9 +107,10 @@ export function failAll(failure) {
 }
 
 /** @param {import("./native.js").Failure} failure */
-function errorOf({ kind = "", message, status, remedy, retryAfter, response }) {
+function errorOf({ kind = "", message, status, remedy, retryAfter, published, response }) {
   const details = { status, remedy, retryAfter: retryAfter === undefined ? undefined : Number(retryAfter) * 1000 };
-  return new (CLASSES[kind] ?? CmtpError)(message, { ...details, answer: response && answerOf(response) });
+  const count = published === undefined ? undefined : Number(published);
+  return new (CLASSES[kind] ?? CmtpError)(message, { ...details, published: count, answer: response && answerOf(response) });
 }
 
 /** @type {Record<string, typeof CmtpError>} */
@@ -126,7 +127,8 @@ const CLASSES = {
 
 /** The methods of all handles in `native.d.ts`. */
 const METHODS = [
-  ...["did", "caller", "state", "names", "contracts", "call", "publish", "subscribe", "resume", "group", "api", "atPeer", "close"],
+  ...["did", "caller", "state", "names", "contracts", "call", "api", "atPeer", "close"],
+  ...["publish", "publishAll", "subscribe", "resume", "group"],
   ...["ready", "next", "deadLetters", "ack", "nack", "bury", "seek", "remove"],
   ...["get", "write", "writeAll", "list", "history", "watch"],
   ...["register", "whois", "renew", "transfer", "release"],

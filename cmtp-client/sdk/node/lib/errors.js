@@ -8,7 +8,7 @@ export class CmtpError extends Error {
 
   /**
    * @param {string} message
-   * @param {{ status?: number, remedy?: string, retryAfter?: number, answer?: Answer }} details
+   * @param {{ status?: number, remedy?: string, retryAfter?: number, published?: number, answer?: Answer }} details
    */
   constructor(message, { answer, ...details } = {}) {
     super(message);

@@ -68,6 +68,8 @@ export interface Node extends AsyncDisposable {
   call(target: string, data?: Data, options?: CallOptions): Promise<Answer>;
   /** Publishes an event. Returns its sequence number, unless a service handles the channel. */
   publish(channel: string, data: Data, options?: PublishOptions): Promise<bigint | undefined>;
+  /** Publishes events in order, many in a round trip. It stops at the first that fails: see `CmtpError.published`. */
+  publishAll(channel: string, events: readonly Data[], options?: PublishOptions): Promise<(bigint | undefined)[]>;
   /** Follows a channel. Once it has started, it resumes after any outage. */
   subscribe(channel: string, options?: SubscribeOptions): Feed<Event>;
   /** Returns a consumer group, whose members share the events of a channel. */
@@ -374,6 +376,8 @@ export class CmtpError extends Error {
   readonly remedy: string | undefined;
   /** The time to wait before a retry, in milliseconds. */
   readonly retryAfter: number | undefined;
+  /** The number of events that `publishAll` published before this error. After `OutcomeUnknown`, there may be more. */
+  readonly published: number | undefined;
   readonly answer: Answer | undefined;
   /** The proof of the rejection. */
   readonly proof: Bytes | undefined;

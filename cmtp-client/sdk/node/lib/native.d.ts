@@ -16,6 +16,7 @@ export interface Failure {
   remedy?: string;
   /** In seconds. */
   retryAfter?: bigint;
+  published?: bigint;
   response?: Response;
 }
 
@@ -62,6 +63,7 @@ export interface Node {
   contracts(): Contracts;
   call(target: string, data: Data | undefined, ...options: CallOptions): Operation<Response>;
   publish(channel: string, data: Data, key?: string): Operation<bigint | undefined>;
+  publishAll(channel: string, events: Data[], key?: string): Operation<(bigint | undefined)[]>;
   subscribe(channel: string, start: Start): Source<Event>;
   resume(channel: string, sequence: bigint, time?: bigint): Source<Event>;
   group(channel: string, name: string): Group;

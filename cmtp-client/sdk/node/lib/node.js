@@ -4,6 +4,7 @@ import { untilAborted } from "./abort.js";
 import { bytes, invalid, json, milliseconds, only, optional, pairs, signalOf, text } from "./arguments.js";
 import { answerOf, attached, checkSignal, run } from "./bridge.js";
 import { Contracts } from "./contracts.js";
+import { UsageError } from "./errors.js";
 import { Group, subscribe } from "./events.js";
 import { Names } from "./names.js";
 import { State } from "./state.js";
@@ -57,6 +58,15 @@ class Node {
   async publish(channel, data, options = {}) {
     const { key, signal } = only(options, ["key", "signal"]);
     return await run(() => this.#node.publish(text("channel", channel), bytes("data", data), optional(text, "key", key)), signal);
+  }
+
+  /** @type {Declared["publishAll"]} */
+  async publishAll(channel, events, options = {}) {
+    const { key, signal } = only(options, ["key", "signal"]);
+    // The value is not shown, because it is often confidential.
+    if (!Array.isArray(events)) throw new UsageError(`invalid events of type ${typeof events}; expected an array`);
+    const bodies = events.map((data) => bytes("data", data));
+    return await run(() => this.#node.publishAll(text("channel", channel), bodies, optional(text, "key", key)), signal);
   }
 
   /** @type {Declared["subscribe"]} */

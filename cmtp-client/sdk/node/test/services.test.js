@@ -55,6 +55,17 @@ test("a watch yields the keys, then their changes", async () => {
   assert((await watch.next()).done);
 });
 
+test("many events are published in order", async () => {
+  const events = Array.from({ length: 200 }, (_, number) => String(number));
+  assert.deepEqual(await node.publishAll("many", events, { key: "k" }), events.map((it) => BigInt(it) + 1n));
+  const published = node.subscribe("many", { start: "first" });
+  assert.deepEqual(texts(await take(published, 200)), events);
+  await published.return();
+  await assert.rejects(node.publishAll("many", ["a", "b", new Uint8Array(17 << 20), "c"]), { status: 413, published: 2 });
+  assert.equal(await node.publish("many", "d"), 203n);
+  await assert.rejects(node.publishAll("many", "text"), UsageError);
+});
+
 test("a subscription starts where it is told to", async () => {
   assert.equal(await node.publish("orders", "a", { key: "k" }), 1n);
   const live = await node.subscribe("orders").ready();

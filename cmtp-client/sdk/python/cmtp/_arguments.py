@@ -4,7 +4,7 @@ import json
 import math
 import re
 import reprlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from os import PathLike
 from typing import Any
@@ -73,6 +73,13 @@ def to_bytes(data: Data) -> bytes:
     if isinstance(data, bytes | bytearray | memoryview):
         return bytes(data)
     raise wrong_type("data", data, "bytes or a string, such as json.dumps(value)")
+
+
+def to_events(events: Iterable[Data]) -> list[bytes]:
+    # A string is iterable too, and would become one event for each character.
+    if not isinstance(events, Iterable) or isinstance(events, str | bytes | bytearray | memoryview):
+        raise wrong_type("events", events, "a list of bytes or strings")
+    return [to_bytes(data) for data in events]
 
 
 def to_module(module: bytes) -> bytes:

@@ -17,6 +17,8 @@ class CmtpError(Exception):
     """The body of the error response."""
     proof: bytes | None = None
     """The signed exchange, for `cmtp.verify`. A rejected subscription has none."""
+    published: int | None = None
+    """The number of events that `publish_all` published before this error. After `OutcomeUnknown`, there may be more."""
 
 
 class UsageError(CmtpError, ValueError):
@@ -63,10 +65,12 @@ def create(
     remedy: str | None,
     retry_after: int | None,
     response: _native.Response | None,
+    published: int | None,
 ) -> CmtpError:
     """Called by the native module for a failed operation."""
     error = _CLASSES[kind](message)
     error.status, error.remedy, error.retry_after = status, remedy, retry_after
+    error.published = published
     if response is not None:
         error.id, error.body, error.proof = response.id(), response.body(), response.proof()
     return error

@@ -6,7 +6,7 @@ Cancelling a task cancels its request, but a write may take effect nevertheless.
 from __future__ import annotations
 
 import builtins
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _arguments, _native, _values
@@ -128,6 +128,14 @@ class Node:
         Returns the event's number, or `None` if the node routes the channel to a service.
         """
         return await run_async(self._native.publish(text("channel", channel), to_bytes(data), optional_text("key", key)))
+
+    async def publish_all(self, channel: str, events: Iterable[Data], *, key: str | None = None) -> list[int | None]:
+        """Publishes events in order, many in a round trip, and returns their numbers.
+
+        It stops at the first event that fails. The error's `published` counts the events before it.
+        """
+        bodies = _arguments.to_events(events)
+        return await run_async(self._native.publish_all(text("channel", channel), bodies, optional_text("key", key)))
 
     def subscribe(self, channel: str, *, start: Start | Position | str = "now") -> AsyncStream[Event]:
         """Follows a channel, and resumes without a gap after any outage.

@@ -7,10 +7,10 @@ use crate::response::Response;
 
 /// Converts an error. The calling thread must be Python's.
 pub(crate) fn to_python(error: Error) -> PyErr {
-    let Error { kind, message, status, remedy, retry_after, response } = error;
+    let Error { kind, message, status, remedy, retry_after, response, published } = error;
     let response = response.map(|response| Response(*response));
     Python::attach(|py| {
-        let arguments = (kind.as_str(), message, status, remedy, retry_after, response);
+        let arguments = (kind.as_str(), message, status, remedy, retry_after, response, published);
         let created = py.import("cmtp._errors").and_then(|it| it.call_method1("create", arguments));
         created.map_or_else(|failure| failure, PyErr::from_value)
     })

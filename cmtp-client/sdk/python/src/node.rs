@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cmtp_sdk::{Bytes, Call, Change, ConnectOptions, ContractAction, Error, KeptRow, NameAction};
 use pyo3::prelude::*;
+use pyo3::types::PyBytes;
 
 use crate::error;
 use crate::events::{Group, beginning, system_time};
@@ -146,6 +147,16 @@ impl Node {
     fn publish(&self, channel: String, data: &[u8], key: Option<String>) -> PyResult<Operation> {
         let data = Bytes::copy_from_slice(data);
         self.node.start(|node| async move { node.publish(&channel, data, key).await })
+    }
+
+    fn publish_all(
+        &self,
+        channel: String,
+        events: Vec<Bound<'_, PyBytes>>,
+        key: Option<String>,
+    ) -> PyResult<Operation> {
+        let events = events.iter().map(|data| Bytes::copy_from_slice(data.as_bytes())).collect();
+        self.node.start(|node| async move { node.publish_all(&channel, events, key).await })
     }
 
     fn subscribe(

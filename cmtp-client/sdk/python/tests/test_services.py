@@ -42,6 +42,17 @@ def test_batch_is_atomic_and_a_watch_sees_it(node):
     assert list(updates) == []
 
 
+def test_many_events_are_published_in_order(node):
+    events = [str(number).encode() for number in range(200)]
+    assert node.publish_all("many", iter(events), key="k") == list(range(1, 201))
+    assert [event.data for event in islice(node.subscribe("many", start="first"), 200)] == events
+    with pytest.raises(cmtp.Rejected) as rejected:
+        node.publish_all("many", ["a", "b", bytes(17 << 20), "c"])
+    assert (rejected.value.published, node.publish("many", "d")) == (2, 203)
+    with pytest.raises(cmtp.UsageError):
+        node.publish_all("many", "text")
+
+
 def test_subscription_starts_where_it_is_told(node):
     assert [node.publish("starts", data) for data in [b"\x00\xff", "b", "c"]] == [1, 2, 3]
     first, second = islice(node.subscribe("starts", start="first"), 2)

@@ -33,6 +33,12 @@ impl Methods for Node {
                 let key = arguments.take()?;
                 Invoked::operation(async move { node.publish(&channel, data, key).await })
             }
+            "publishAll" => {
+                let channel: String = arguments.take()?;
+                let events = arguments.take()?;
+                let key = arguments.take()?;
+                Invoked::operation(async move { node.publish_all(&channel, events, key).await })
+            }
             "subscribe" => {
                 let channel: String = arguments.take()?;
                 Invoked::value(Handle::new(node.subscribe(&channel, arguments.take()?)?))

@@ -122,6 +122,7 @@ impl From<Error> for Js {
             ("status", error.status.into()),
             ("remedy", error.remedy.into()),
             ("retryAfter", error.retry_after.into()),
+            ("published", error.published.into()),
             ("response", error.response.map(Self::Response).into()),
         ])
     }
