@@ -397,7 +397,7 @@ impl Chunks {
     }
 
     fn push(&mut self, data: Bytes) {
-        self.last_is_full = data.len() == BODY_CHUNK;
+        self.last_is_full = data.len().is_multiple_of(BODY_CHUNK);
         if self.is_empty() {
             self.first = data;
             return;

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use cmtp_spec::{FrameType, SettingId, limits};
 
-use crate::body::End;
+use crate::body::{BODY_CHUNK, End};
 use crate::core::RedactedLayer;
 use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
@@ -271,6 +271,33 @@ impl FrameReader {
                 return Err(Kind::TooManyUnknown.at(start));
             }
         }
+    }
+
+    /// Like [`Self::next_frame`], but returns full BODY frames together with the BODY frame after them.
+    ///
+    /// Their payloads are moved over the headers between them, so a body needs no second buffer.
+    pub(crate) fn next_joined(&mut self) -> Result<Option<Frame>, DecodeError> {
+        let mut read = 0;
+        let mut joined = 0..0_usize;
+        while joined.len().is_multiple_of(BODY_CHUNK)
+            && let Ok(Some(Header { frame: FrameType::BODY, length, payload: payload @ 1.. })) =
+                Header::read(&self.buffer[read..])
+            && self.buffer.len() - read >= length + payload
+        {
+            let start = read + length;
+            read = start + payload;
+            if joined.is_empty() {
+                joined = start..read;
+            } else {
+                self.buffer.copy_within(start..read, joined.end);
+                joined.end += payload;
+            }
+        }
+        if joined.is_empty() {
+            return self.next_frame();
+        }
+        self.offset += read as u64;
+        Ok(Some(Frame::Body(self.buffer.split_to(read).freeze().slice(joined))))
     }
 
     /// Moves the undecoded bytes to a new buffer, so that the memory of earlier frames is freed with them.

@@ -19,6 +19,13 @@ impl Digest {
     pub fn of(bytes: &[u8]) -> Self {
         Self(crypto::sha256(bytes))
     }
+
+    /// Returns the SHA-256 hash of the concatenation of `parts`.
+    pub fn of_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let mut hash = Sha256::new();
+        parts.into_iter().for_each(|part| hash.update(part.as_ref()));
+        Self(hash.finish())
+    }
 }
 
 impl fmt::Display for Digest {

@@ -20,7 +20,7 @@ use crate::trust::{Unverified, Verified};
 use crate::varint;
 
 impl Unverified<Message> {
-    /// Decodes a stored message.
+    /// Decodes a stored message. It reuses the memory of `file`, unless a clone shares that.
     ///
     /// # Errors
     /// Returns [`StoredError`] with the byte offset and layer at which decoding failed.
@@ -190,7 +190,7 @@ fn read_frames(frames: Bytes, may_be_partial: bool) -> Result<(Message, bool), S
             _ => Place::Layer(assembler.number()),
         };
         let place = Some(place);
-        let frame = reader.next_frame().map_err(|error| StoredError { error, place })?;
+        let frame = reader.next_joined().map_err(|error| StoredError { error, place })?;
         let here = |kind: Kind| StoredError { error: kind.at(start), place };
         // [STO-2] A stored message MUST NOT contain unknown frames.
         if reader.skipped() > 0 {

@@ -255,6 +255,11 @@ impl<'a> BodyFormat<'a> {
             && !Events::is_sequence(start)
     }
 
+    /// Returns whether the body is compressed, or a stream of server-sent events.
+    pub(crate) fn is_coded_or_events(self) -> bool {
+        self.content_encoding.is_some() || self.is(EVENT_STREAM)
+    }
+
     /// Returns the content type in lower case, without its parameters.
     pub(crate) fn media_type(self) -> String {
         media_type(self.content_type.unwrap_or_default()).to_ascii_lowercase()

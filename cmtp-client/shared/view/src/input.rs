@@ -57,8 +57,8 @@ impl<'a> Input<'a> {
     pub fn total(&self) -> Option<Total> {
         let signed = Total::of(self.pieces.last()?.layer()?);
         signed.or_else(|| {
-            let whole = self.whole()?;
-            Some(Total { length: whole.len() as u64, digest: Digest::of(&whole) })
+            (self.has_last_piece() && !self.is_withheld())
+                .then(|| Total { length: self.stored(), digest: Digest::of_parts(self.start()) })
         })
     }
 

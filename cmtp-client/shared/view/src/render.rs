@@ -9,6 +9,7 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 
 use crate::attestation::Attestation;
+use crate::body_text::BodyFormat;
 use crate::call::{Call, CallBody};
 use crate::conversation::Conversation;
 use crate::cut::Cut;
@@ -202,6 +203,13 @@ impl Tree {
 
     /// Adds the start of a body that its layers do not show as text, because it is compressed or a stream of events.
     fn decoded(&mut self, name: &str, body: &CallBody<'_>) {
+        let encoding = body.content_encoding();
+        let format =
+            BodyFormat { content_type: body.content_type(), content_encoding: encoding.as_deref() };
+        // Reading a run copies it.
+        if !format.is_coded_or_events() {
+            return;
+        }
         let Some(run) = body.runs().next().filter(|run| !run.follows_gap) else { return };
         let rest = if body.is_withheld() { ", before a withheld part" } else { "" };
         if let Some(coding) = run.text.coding() {
@@ -216,7 +224,7 @@ impl Tree {
             let preview = value::preview(joined.labelled().as_bytes());
             self.line(&format!("{name:8} joined from {events}{rest}: {preview}"));
         }
-        if let Some(note) = run.note().filter(|_| body.content_encoding().is_some()) {
+        if let Some(note) = run.note().filter(|_| encoding.is_some()) {
             self.line(&format!("{name:8} {note}"));
         }
     }

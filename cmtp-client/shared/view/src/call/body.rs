@@ -68,6 +68,11 @@ impl<'a> CallBody<'a> {
         }
     }
 
+    /// Like [`CallBody::whole`], but does not join the parts.
+    pub fn parts(&self) -> Option<Vec<&'a Bytes>> {
+        self.parts.iter().copied().collect::<Option<Vec<_>>>().filter(|parts| !parts.is_empty())
+    }
+
     /// Returns whether the message has no body, not even an empty or a withheld one.
     pub(crate) const fn is_absent(&self) -> bool {
         self.parts.is_empty()

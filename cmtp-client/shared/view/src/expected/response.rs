@@ -1,8 +1,7 @@
 //! Compares the body of a response with the one that the user received.
 
-use bytes::Bytes;
-use cmtp_codec::Message;
 use cmtp_codec::input::Total;
+use cmtp_codec::{Digest, Message};
 
 use crate::body_text::{BodyFormat, BodyText, TextGap};
 use crate::call::{Call, CallBody};
@@ -25,7 +24,7 @@ impl ResponseDigest {
         let (signed, text) = read(message)?;
         let decoded = text.filter(|it| it.coding().is_some() && it.gap().is_none());
         let decoded = decoded.map(|it| ExpectedBody::of(it.decoded()).0);
-        Some(Self { signed: ExpectedBody::of(&signed).0, decoded })
+        Some(Self { signed: total(&signed, usize::MAX), decoded })
     }
 }
 
@@ -71,15 +70,13 @@ impl ExpectedBody {
         let is_cut = Cut::of(&message.links).is_some();
         let whole =
             decoded.filter(|_| gap.is_none_or(|it| is_cut && matches!(it, TextGap::Damaged(_))));
-        if [Some(&signed[..]), whole].into_iter().flatten().any(|it| Self::of(it) == self) {
+        if total(&signed, usize::MAX) == self.0 || whole.is_some_and(|it| Self::of(it) == self) {
             return Ok(ResponseMatch::Equal);
         }
-        let begins = |body: &[u8]| {
-            let start = usize::try_from(self.0.length).ok().and_then(|length| body.get(..length));
-            start.is_some_and(|it| !it.is_empty() && Self::of(it) == self)
-        };
+        let length = usize::try_from(self.0.length).unwrap_or(usize::MAX);
+        let begins = |body: &[&[u8]]| length > 0 && total(body, length) == self.0;
         let found = || ResponseDigest::of(message).map(|it| it.to_string()).unwrap_or_default();
-        match (begins(&signed) || decoded.is_some_and(begins), gap) {
+        match (begins(&signed) || decoded.is_some_and(|it| begins(&[it])), gap) {
             (true, _) if is_cut => Ok(ResponseMatch::StartOfCut),
             (true, None) => Err(Mismatch::other(format!(
                 "your file has only the start of the response, which has {}",
@@ -100,12 +97,30 @@ impl ExpectedBody {
     }
 }
 
-/// Returns the body, and its text if it has a content coding. Returns `None` if a part is withheld.
-fn read(message: &Message) -> Option<(Bytes, Option<BodyText>)> {
+/// Returns the parts of the body, and its text if it has a content coding. Returns `None` if a part is withheld.
+fn read(message: &Message) -> Option<(Vec<&[u8]>, Option<BodyText>)> {
     let body = Some(CallBody::of_response(&message.links)).filter(|it| !it.is_withheld())?;
-    let bytes = body.whole().unwrap_or_default();
-    let text = body.content_encoding().filter(|_| !bytes.is_empty()).map(|encoding| {
+    let parts = Vec::from_iter(body.parts().into_iter().flatten().map(|part| &part[..]));
+    let text = body.content_encoding().filter(|_| !body.is_empty()).map(|encoding| {
+        // One more byte tells `BodyText` that the body is too large.
+        let bytes = start(&parts, BodyText::MAX + 1).concat();
         BodyText::new(&bytes, BodyFormat { content_type: None, content_encoding: Some(&encoding) })
     });
-    Some((bytes, text))
+    Some((parts, text))
+}
+
+/// Returns the length and SHA-256 of up to `max` bytes of a body.
+fn total(parts: &[&[u8]], max: usize) -> Total {
+    let parts = start(parts, max);
+    let length = parts.iter().map(|part| part.len() as u64).sum();
+    Total { length, digest: Digest::of_parts(parts) }
+}
+
+/// Returns up to `max` bytes of a body.
+fn start<'a>(parts: &[&'a [u8]], mut max: usize) -> Vec<&'a [u8]> {
+    Vec::from_iter(parts.iter().map(|&part| {
+        let kept = &part[..part.len().min(max)];
+        max -= kept.len();
+        kept
+    }))
 }

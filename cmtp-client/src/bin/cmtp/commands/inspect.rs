@@ -65,7 +65,10 @@ impl Inspect {
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
-        let report = verify::report_on(&self.input, bytes.clone(), self.pin)?;
+        // Decoding would copy shared bytes, so an invalid file is read again instead.
+        let is_file = self.input != "-" && Path::new(&self.input).is_file();
+        let kept = (!is_file).then(|| bytes.clone());
+        let report = verify::report_on(&self.input, bytes, self.pin)?;
         if let Some(exchange) = report.partial() {
             self.print_partial(exchange, style)?;
             return Ok(Exit::NotAuthentic);
@@ -89,7 +92,13 @@ impl Inspect {
                 // A narrow terminal must not shorten the pin.
                 terminal::write_out(known.unwrap_or_default().as_bytes())?;
             }
-            (None, false) => write_tree(salvaged(&bytes, style))?,
+            (None, false) => {
+                let bytes = match kept {
+                    Some(bytes) => bytes,
+                    None => Bytes::from(self.read()?),
+                };
+                write_tree(salvaged(&bytes, style))?;
+            }
         }
         let exchange = verify::valid(&report, self.pin)?;
         if let Some(unproved @ Unproved::UnknownNode(_)) = exchange.unproved.filter(|_| !self.json)
