@@ -76,8 +76,6 @@ pub use cmtp_base::{
 pub use cmtp_client_core::contracts;
 #[cfg(feature = "evidence")]
 pub use cmtp_client_core::evidence;
-#[cfg(feature = "view")]
-pub use cmtp_client_core::json;
 #[cfg(feature = "load")]
 pub use cmtp_client_core::load;
 #[cfg(feature = "bus")]
@@ -99,6 +97,8 @@ pub use cmtp_client_core::{
     CallUrlError, Caller, CallerOptions, ConfirmNode, FromHomeError, Keyring, KeyringError,
     LoadIdentity, Passphrase, Persona, PersonaKeys, PersonaName, PersonaNameError,
 };
+#[cfg(feature = "view")]
+pub use cmtp_client_core::{MessageJson, json};
 #[cfg(feature = "names")]
 pub use cmtp_client_core::{NameAction, NameError};
 pub use cmtp_codec::display::{PrintableJson, printable};

@@ -64,7 +64,7 @@ pub use crate::identity::{Identity, IdentityError, external_identity, signing_ke
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
 #[cfg(feature = "view")]
-pub use crate::message::json::json;
+pub use crate::message::json::{MessageJson, json};
 pub use crate::message::pending::{Pending, PendingError, RestoreError};
 pub use crate::message::progress::{WriteObserver, WriteProgress};
 pub use crate::message::request::{PrepareError, PreparedRequest, Request};

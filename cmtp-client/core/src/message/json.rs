@@ -1,6 +1,7 @@
 //! The JSON form of a message, shared by live responses, saved files and `cmtp inspect`.
 
-use bytes::Bytes;
+mod body;
+
 use cmtp_base::clock::Micros;
 use cmtp_codec::{
     Body, Field, KeyList, Layer, Link, LogInclusion, Private, ProcessVerdict, Receipt, Replay,
@@ -11,9 +12,10 @@ use cmtp_view::{
     Attestation, Call, Conversation, HttpRequest, Input, LayerGrades, SecretNames, StatusText,
     value,
 };
-use data_encoding::BASE64;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
+use crate::message::json::body::{WithBodies, reserve_body};
 use crate::message::response::deciding_layer;
 
 /// Converts a message to JSON.
@@ -46,10 +48,44 @@ use crate::message::response::deciding_layer;
 /// # }
 /// ```
 pub fn json(replay: &Replay) -> Value {
+    json!(MessageJson::of(replay))
+}
+
+/// The result of [`json()`], for a large message. Serializing it writes the bodies without a copy in memory.
+#[derive(Clone, Debug)]
+pub struct MessageJson<'a> {
+    /// The members, which may be changed. Each body is null here.
+    pub members: Value,
+    links: &'a [Link],
+}
+
+impl<'a> MessageJson<'a> {
+    /// Describes a message.
+    pub fn of(replay: &'a Replay) -> Self {
+        Self { members: members(replay), links: &replay.message.links }
+    }
+}
+
+impl From<Value> for MessageJson<'_> {
+    /// Wraps members that describe no message.
+    fn from(members: Value) -> Self {
+        Self { members, links: &[] }
+    }
+}
+
+impl Serialize for MessageJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let body = Call::of(self.links).response_body().parts();
+        WithBodies { members: &self.members, body, links: self.links }.serialize(serializer)
+    }
+}
+
+fn members(replay: &Replay) -> Value {
     let message = &replay.message;
     let call = Call::of(&message.links);
     let content = call.response_body();
-    let body = content.whole();
+    let body = content.parts();
+    let length: usize = body.iter().flatten().map(|part| part.len()).sum();
     let origin = message.origin();
     let mut view = Map::new();
     view.insert(
@@ -57,12 +93,12 @@ pub fn json(replay: &Replay) -> Value {
         json!({
             "status": message.status().0,
             "version": format!("CMTP/{}", binding::VERSION),
-            "transferred": (!content.is_withheld()).then(|| body.as_ref().map_or(0, Bytes::len)),
+            "transferred": (!content.is_withheld()).then_some(length),
             "request": origin.map_or(Value::Null, by_name),
             "response": deciding_layer(message).map_or(Value::Null, by_name),
         }),
     );
-    put_body(&mut view, "body", body.as_deref());
+    reserve_body(&mut view, &body.unwrap_or_default());
     let text = StatusText::of(message);
     view.insert("status_name".to_owned(), json!(status_name(message.status(), text)));
     view.insert("status_text".to_owned(), json!(text.to_string()));
@@ -204,7 +240,7 @@ fn layer(replay: &Replay, grades: LayerGrades<'_>, number: usize, link: &Link) -
         view.insert("private".to_owned(), layer.private.iter().map(private).collect());
         match &layer.body {
             Body::Absent => {}
-            Body::Present { data, .. } => put_body(&mut view, "body", Some(data)),
+            Body::Present { data, .. } => reserve_body(&mut view, &[data]),
             Body::Withheld(hash) => {
                 view.insert("body_withheld".to_owned(), json!(hash.to_string()));
             }
@@ -278,21 +314,6 @@ fn private(private: &Private) -> Value {
     match private {
         Private::Disclosed { field: disclosed, .. } => field(disclosed),
         Private::Withheld(leaf) => json!({ "withheld": leaf.to_string() }),
-    }
-}
-
-fn put_body(view: &mut Map<String, Value>, name: &str, body: Option<&[u8]>) {
-    match body.map(std::str::from_utf8) {
-        Some(Err(_not_text)) => {
-            let encoded = BASE64.encode(body.unwrap_or_default());
-            view.insert(format!("{name}_base64"), json!(encoded));
-        }
-        Some(Ok(text)) => {
-            view.insert(name.to_owned(), json!(text));
-        }
-        None => {
-            view.insert(name.to_owned(), Value::Null);
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Terminal output, prompts, and size-limited input.
 
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, BufWriter, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::LazyLock;
@@ -8,7 +8,7 @@ use std::{env, fmt};
 
 use anyhow::Context;
 use clap::ColorChoice;
-use cmtp_client::Style;
+use cmtp_client::{MessageJson, Style};
 pub(crate) use cmtp_client::{PrintableJson as Json, printable};
 use rustix::fs::{FileType, fstat};
 use terminal_size::{Width, terminal_size_of};
@@ -52,7 +52,12 @@ pub(crate) fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
 /// Writes to standard output. Returns whether it is still open, so that a stream can stop early.
 pub(crate) fn write_on(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
+    is_open_after(out.write_all(bytes).and_then(|()| out.flush()))
+}
+
+/// Returns whether standard output is still open after a write with this result.
+fn is_open_after(written: io::Result<()>) -> anyhow::Result<bool> {
+    match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         written => written.context("standard output").map(|()| true),
     }
@@ -179,6 +184,13 @@ pub(crate) fn write_line(text: &str) -> anyhow::Result<()> {
 /// Writes an indented JSON document to standard output, with unsafe characters escaped.
 pub(crate) fn write_json(json: &serde_json::Value) -> anyhow::Result<()> {
     write_line(&format!("{:#}", Json(json)))
+}
+
+/// Like [`write_json`], for a message. Its bodies go straight to the output.
+pub(crate) fn write_message(json: &MessageJson<'_>) -> anyhow::Result<()> {
+    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let text = fmt::from_fn(|f| Json::format(json, f));
+    is_open_after(writeln!(out, "{text:#}").and_then(|()| out.flush())).map(drop)
 }
 
 /// Reads all of standard input. Fails beyond `max` bytes.

@@ -83,9 +83,9 @@ impl Inspect {
             |tree: String| terminal::write_out(terminal::fitted(&io::stdout(), tree).as_bytes());
         match (report.exchange.as_deref(), self.json) {
             (Some(exchange), true) => {
-                terminal::write_json(&display::exchange_json(exchange, &report.verdict))?
+                terminal::write_message(&display::exchange_json(exchange, &report.verdict))?
             }
-            (None, true) => terminal::write_json(&display::json(&report, self.pin))?,
+            (None, true) => terminal::write_message(&display::json(&report, self.pin))?,
             (Some(exchange), false) => {
                 let known = display::known_node(exchange).map(|it| format!("signer   {it}\n"));
                 write_tree(cmtp_client::tree(&exchange.replay, style))?;

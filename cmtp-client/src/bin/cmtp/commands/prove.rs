@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::evidence::{EvidenceSource, ProofRequest, ProofRequestError};
-use cmtp_client::{Existing, write_whole};
+use cmtp_client::{Existing, MessageJson, write_whole};
 use cmtp_codec::log::parse_log_origin;
 use cmtp_codec::stamp::{Stamp, StampFile, StampSubject};
 use cmtp_codec::{Digest, Message, Replay, Verdict, Verified};
@@ -84,7 +84,10 @@ impl Prove {
                 let file = terminal::printable(&stamps::name_for(&name));
                 text += &format!("\n  the node's timestamp is in {file}");
             }
-            self.format.print(&text, &cmtp_client::json(&proved))?;
+            match self.format.json {
+                true => terminal::write_message(&MessageJson::of(&proved))?,
+                false => terminal::write_line(&text)?,
+            }
             Ok(Exit::Success)
         })
     }

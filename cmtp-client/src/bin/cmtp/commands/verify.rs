@@ -224,7 +224,8 @@ impl Verify {
         // The proof's own objection is the more serious one.
         let objection = objection.filter(|_| report.verdict.is_success());
         if self.format.json {
-            let mut view = display::json(&report, pin);
+            let mut message = display::json(&report, pin);
+            let view = &mut message.members;
             if let Some(exchange) = content {
                 if self.peer.peer.is_some() {
                     view["peer_missing"] = json!(exchange.peer_missing);
@@ -246,7 +247,7 @@ impl Verify {
             if self.files.len() > 1 || expected.may_be_partial || report.partial().is_some() {
                 view["file"] = json!(file);
             }
-            terminal::write_json(&view)?;
+            terminal::write_message(&message)?;
         }
         let exchange = trust::readable(&report, pin).map_err(|it| it.about(file.to_owned()))?;
         if !self.format.json {

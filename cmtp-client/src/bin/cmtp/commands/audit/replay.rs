@@ -102,7 +102,8 @@ impl Replay {
         let tree = shown.map(|exchange| self.tree(exchange, calls)).transpose()?.flatten();
         let fault = tree.as_ref().and_then(CallTree::fault);
         if self.format.json {
-            let mut view = display::json(&report, pin);
+            let mut message = display::json(&report, pin);
+            let view = &mut message.members;
             view["file"] = json!(file);
             if let Some(tree) = &tree {
                 view["inner_calls"] = tree.json();
@@ -110,7 +111,7 @@ impl Replay {
             if fault.is_some() {
                 view["verdict"] = json!(INVALID);
             }
-            terminal::write_json(&view)?;
+            terminal::write_message(&message)?;
         } else if let Some(exchange) = &report.exchange {
             // The steps of a file that is not authentic are shown before the error.
             match &self.html {

@@ -9,7 +9,8 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use cmtp_client::evidence::EvidenceSource;
 use cmtp_client::{
-    Answer, CallError, Channel, ChannelError, Pending, PreparedRequest, Request, Streaming, Style,
+    Answer, CallError, Channel, ChannelError, MessageJson, Pending, PreparedRequest, Request,
+    Streaming, Style,
 };
 use cmtp_client_core::connection::channel::call_until_deadline;
 use cmtp_codec::log::Policy;
@@ -256,7 +257,7 @@ impl Call {
         }
         let saved = file.save(|| replay.to_saved().to_stored());
         if self.json {
-            terminal::write_json(&cmtp_client::json(replay))?;
+            terminal::write_message(&MessageJson::of(replay))?;
         }
         Ok(saved?)
     }

@@ -1,6 +1,6 @@
 //! The text and the JSON of a verdict.
 
-use cmtp_client::{Paint, Style};
+use cmtp_client::{MessageJson, Paint, Style};
 use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::input::Total;
 use cmtp_codec::{DecodeErrorKind, Grade, LogInclusion, ProcessVerdict};
@@ -278,16 +278,17 @@ pub(super) fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style
 }
 
 /// Returns the JSON of `cmtp verify`.
-pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
+pub(crate) fn json(report: &Report, pin: Option<Pin>) -> MessageJson<'_> {
     let Some(exchange) = report.valid().or(report.partial()) else {
         let mut view =
             json!({ "verdict": report.verdict.name(), "fault": cause(&report.verdict, pin) });
         if let ProofVerdict::Invalid { cause, .. } = report.verdict {
             view["cause"] = json!(cause.as_str());
         }
-        return view;
+        return view.into();
     };
-    let mut view = exchange_json(exchange, &report.verdict);
+    let mut message = exchange_json(exchange, &report.verdict);
+    let view = &mut message.members;
     if !report.verdict.is_success() {
         view["fault"] = json!(cause(&report.verdict, pin));
     }
@@ -305,16 +306,19 @@ pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
     view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
     view["declared_stolen"] = json!(exchange.declared_stolen.map(value::time));
     view["peer_declared_stolen"] = json!(exchange.peer_declared_stolen().map(value::time));
-    report.partial().inspect(|exchange| partial::describe(exchange, &mut view));
-    view
+    if let Some(exchange) = report.partial() {
+        partial::describe(exchange, view);
+    }
+    message
 }
 
 /// Like [`cmtp_client::json`], which knows only the key lists in the message, and none of the user's checks.
-pub(crate) fn exchange_json(exchange: &Exchange, verdict: &ProofVerdict) -> Value {
-    let mut view = cmtp_client::json(&exchange.replay);
+pub(crate) fn exchange_json<'a>(exchange: &'a Exchange, verdict: &ProofVerdict) -> MessageJson<'a> {
+    let mut message = MessageJson::of(&exchange.replay);
+    let view = &mut message.members;
     view["verdict"] = json!(verdict.name());
     view["caveats"] = json!(exchange.full_caveats());
-    add_addresses(exchange, &mut view);
+    add_addresses(exchange, view);
     if let Some(Certificate { fleet, number, .. }) = exchange.certificate {
         view["fleet"] = json!({ "id": Pin::Fleet(fleet).to_string(), "node": number });
     }
@@ -327,5 +331,5 @@ pub(crate) fn exchange_json(exchange: &Exchange, verdict: &ProofVerdict) -> Valu
             layer["grade"] = json!(revoked.grade_label(number));
         }
     }
-    view
+    message
 }
