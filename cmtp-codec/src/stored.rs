@@ -1,5 +1,6 @@
 //! The `.cmtp` file format for stored messages (`cmtp-spec/spec/12-stored.md`).
 
+mod large;
 mod newer;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,7 +1,7 @@
 //! Atomic, durable file writes, and detection of changed files.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 
 /// Behaviour of [`write_whole`] if the file already exists.
@@ -45,18 +45,29 @@ impl FileStamp {
 /// # Errors
 /// Any I/O error. With [`Existing::Keep`], [`io::ErrorKind::AlreadyExists`] if the file exists.
 pub fn write_whole(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
+    write_whole_with(path, &|out| out.write_all(bytes), existing)
+}
+
+/// A function that writes the whole content of a file. It may be called more than once.
+pub type Content<'a> = &'a dyn Fn(&mut dyn Write) -> io::Result<()>;
+
+/// Like [`write_whole`], for content that is not in one buffer.
+///
+/// # Errors
+/// As [`write_whole`], or that of `content`.
+pub fn write_whole_with(path: &Path, content: Content<'_>, existing: Existing) -> io::Result<()> {
     if existing == Existing::Keep {
-        return write_and_rename(path, bytes, existing);
+        return write_and_rename(path, content, existing);
     }
     let path = match destination(path)? {
         Destination::File(path) => path,
-        Destination::Open(mut file) => return file.write_all(bytes),
+        Destination::Open(mut file) => return content(&mut file),
     };
-    match write_and_rename(&path, bytes, existing) {
+    match write_and_rename(&path, content, existing) {
         // A rename can't replace a bind-mounted file, which is common in containers, or a file in a
         // directory that we can't write to.
         Err(error) if CAN_NOT_REPLACE.contains(&error.kind()) && path.is_file() => {
-            write_in_place(&path, bytes).map_err(|_fallback_error| error)
+            write_in_place(&path, content).map_err(|_fallback_error| error)
         }
         result => result,
     }
@@ -97,7 +108,7 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Any I/O error. The file then has its old or its new content.
 pub fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    write_and_rename(&fs::canonicalize(path)?, bytes, Existing::Replace)
+    write_and_rename(&fs::canonicalize(path)?, &|out| out.write_all(bytes), Existing::Replace)
 }
 
 /// Creates a directory atomically and durably, with the files that `fill` writes to it.
@@ -122,11 +133,11 @@ pub fn create_whole_directory<E: From<io::Error>>(
     Ok(sync_directory(parent)?)
 }
 
-fn write_and_rename(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
+fn write_and_rename(path: &Path, content: Content<'_>, existing: Existing) -> io::Result<()> {
     let directory = directory_of(path);
     // `tempfile` makes files with mode 0600.
     let mut file = tempfile::Builder::new().prefix(TEMP_PREFIX).tempfile_in(directory)?;
-    file.write_all(bytes)?;
+    content(&mut file)?;
     file.as_file().sync_all()?;
     match existing {
         Existing::Keep => file.persist_noclobber(path),
@@ -136,11 +147,12 @@ fn write_and_rename(path: &Path, bytes: &[u8], existing: Existing) -> io::Result
     sync_directory(directory)
 }
 
-fn write_in_place(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_in_place(path: &Path, content: Content<'_>) -> io::Result<()> {
     // Truncating first would lose the old content if the write fails.
     let mut file = File::options().write(true).open(path)?;
-    file.write_all(bytes)?;
-    file.set_len(bytes.len() as u64)?;
+    content(&mut file)?;
+    let length = file.stream_position()?;
+    file.set_len(length)?;
     file.sync_all()
 }
 

@@ -77,5 +77,5 @@ pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 pub use crate::status::StatusText;
 pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};
 pub use crate::value::{PrintableJson, printable};
-pub use crate::verdict::{Expectations, RequestCheck, evaluate};
+pub use crate::verdict::{Expectations, RequestCheck, evaluate, evaluate_message};
 pub use crate::walk::walk;

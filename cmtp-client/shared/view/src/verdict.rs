@@ -156,17 +156,28 @@ pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
     let file = known_parts.unwrap_or(file);
     let partial = partial::verify(&file, expected).map_err(|it| invalid(InvalidCause::Damaged, it));
     let is_partial = matches!(partial, Ok(Some(_)));
-    match partial.transpose().unwrap_or_else(|| verify(file, expected)) {
+    match partial.transpose().unwrap_or_else(|| verify(read(file)?, expected)) {
         Err(verdict) => Report { verdict, exchange: None },
         // [STO-11] The unknown parts could restrict the rest, so none of it is shown.
         Ok(_) if has_unknown_parts => {
             Report { verdict: newer("a frame or an item"), exchange: None }
         }
-        Ok(replay) => {
-            let exchange = examine(replay, is_partial, expected);
-            Report { verdict: decide(&exchange, expected), exchange: Some(Box::new(exchange)) }
-        }
+        Ok(replay) => report(replay, is_partial, expected),
     }
+}
+
+/// Like [`evaluate`] for the stored form of `message`, but without a copy of its bodies.
+pub fn evaluate_message(message: &Message, expected: &Expectations<'_>) -> Report {
+    let message = message.reread().map_err(|error| invalid(InvalidCause::Damaged, error));
+    match message.and_then(|message| verify(message, expected)) {
+        Err(verdict) => Report { verdict, exchange: None },
+        Ok(replay) => report(replay, false, expected),
+    }
+}
+
+fn report(replay: Verified<Replay>, is_partial: bool, expected: &Expectations<'_>) -> Report {
+    let exchange = examine(replay, is_partial, expected);
+    Report { verdict: decide(&exchange, expected), exchange: Some(Box::new(exchange)) }
 }
 
 /// Decodes a stored message without verifying it.
@@ -179,17 +190,24 @@ fn decode(file: &Bytes) -> Option<Message> {
         .map(Unverified::into_untrusted)
 }
 
-/// Checks hashes, signatures and keys.
-fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, ProofVerdict> {
+/// Decodes a whole stored message.
+fn read(file: Bytes) -> Result<Unverified<Message>, ProofVerdict> {
     if !file.starts_with(&binding::STORED_MAGIC) {
         let fault = "it lacks the magic bytes of a proof; download the .cmtp file again with \
                      `curl -f -o FILE`, or ask for it as an unchanged attachment";
         return Err(invalid(InvalidCause::NotAProof, fault));
     }
-    let message = Unverified::from_stored(file).map_err(|error| match error.error.kind {
+    Unverified::from_stored(file).map_err(|error| match error.error.kind {
         DecodeErrorKind::UnknownVersion if error.place.is_none() => newer("a version number"),
         _ => invalid(InvalidCause::Damaged, error),
-    })?;
+    })
+}
+
+/// Checks hashes, signatures and keys.
+fn verify(
+    message: Unverified<Message>,
+    expected: &Expectations<'_>,
+) -> Result<Verified<Replay>, ProofVerdict> {
     let claimed = message.untrusted().seal.keys.as_ref().map(|keys| keys.root);
     let root = expected.node.or(claimed.filter(|root| expected.known_nodes.contains_key(root)));
     let forwarder = root.and_then(|root| forwarder_to(message.untrusted(), &root));

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use cmtp_client::{Existing, write_whole};
+use cmtp_base::files::{Existing, write_whole_with};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::values::{Carrier, Pointer, ValueError};
-use cmtp_codec::{Body, Layer, Link, Name, Private, Replay, Withheld};
+use cmtp_codec::{Body, Layer, Link, Message, Name, Private, Replay, Withheld};
 use cmtp_spec::{FieldIndex, Step, limits};
 use cmtp_view::Input;
 use cmtp_view::value::count;
@@ -85,8 +85,8 @@ impl Disclose {
             withheld.retain(|it| *it != shown);
         }
         withheld.extend(layers_with_etag(&replay, &withheld));
-        let copy = replay.withhold(&withheld).untrusted().to_stored();
-        let again = verify::replay(copy.clone(), self.pin)?;
+        let copy = replay.withhold(&withheld).into_untrusted();
+        let again = verify::replay_of(&copy, self.pin)?;
         // The copy must have the same verdict as the original.
         if again.verdict != replay.verdict {
             return Err(Failure::invalid(anyhow!("the copy is only {:?}", again.verdict)));
@@ -248,6 +248,7 @@ fn copy_stamps(original: &str, copy: &str, replay: &Replay) -> anyhow::Result<()
     Ok(())
 }
 
-fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    write_whole(path, bytes, Existing::Replace).with_context(|| path.display().to_string())
+fn write(path: &Path, message: &Message) -> anyhow::Result<()> {
+    write_whole_with(path, &|out| message.write_stored(out), Existing::Replace)
+        .with_context(|| path.display().to_string())
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use cmtp_base::files::write_whole_with;
 use cmtp_client::evidence::{EvidenceSource, ProofRequest, ProofRequestError};
-use cmtp_client::{Existing, MessageJson, write_whole};
+use cmtp_client::{Existing, MessageJson};
 use cmtp_codec::log::parse_log_origin;
 use cmtp_codec::stamp::{Stamp, StampFile, StampSubject};
 use cmtp_codec::{Digest, Message, Replay, Verdict, Verified};
@@ -101,16 +102,15 @@ pub(crate) fn replace(
 ) -> Outcome<Verified<Replay>> {
     let all_stamps =
         stamps::read(name)?.and_then(|it| StampFile::parse(&it).ok()).unwrap_or_default().0;
-    let file = message.to_stored();
     let root = message.seal.keys.as_ref().map(|keys| keys.root);
-    let proved = verify::replay(file.clone(), root).ok();
+    let proved = verify::replay_of(message, root).ok();
     let proved = proved.filter(|it| it.verdict == Verdict::Authentic).ok_or_else(|| {
         Failure::invalid(anyhow!(
             "{name} is unchanged: the node's proof does not make it authentic"
         ))
     })?;
     // Whether the old file suffices must not depend on the other nodes that the user knows.
-    let saved = verify::replay(saved.message.to_stored(), root).unwrap_or(saved);
+    let saved = verify::replay_of(&saved.message, root).unwrap_or(saved);
     // The node can send any line in a witness's name, so only the same bytes replace a cosignature.
     let old = cosignatures(&saved.message);
     let new = cosignatures(message);
@@ -135,7 +135,8 @@ pub(crate) fn replace(
             "cmtp: the new proof lacks some cosignatures or timestamps; the previous file is now {copy}"
         );
     }
-    write_whole(name.as_ref(), &file, Existing::Replace).with_context(|| name.to_owned())?;
+    write_whole_with(name.as_ref(), &|out| message.write_stored(out), Existing::Replace)
+        .with_context(|| name.to_owned())?;
     Ok(proved)
 }
 
@@ -198,7 +199,7 @@ fn cosignatures(message: &Message) -> BTreeSet<&str> {
 fn keep_copy(name: &str, message: &Message) -> anyhow::Result<String> {
     let (mut copy, mut number) = (format!("{name}.old"), 1);
     loop {
-        match write_whole(copy.as_ref(), &message.to_stored(), Existing::Keep) {
+        match write_whole_with(copy.as_ref(), &|out| message.write_stored(out), Existing::Keep) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
             written => return written.with_context(|| copy.clone()).map(|()| copy),
         }

@@ -35,7 +35,8 @@ pub(crate) use crate::commands::verify::nodes::TrustedNodes;
 pub(crate) use crate::commands::verify::page::is_proof;
 use crate::commands::verify::timestamps::TrustedAuthorities;
 pub(crate) use crate::commands::verify::trust::{
-    authentic, check_known_nodes, expectations, replay, report, report_on, valid, valid_or_partial,
+    authentic, check_known_nodes, expectations, replay, replay_of, report, report_on, valid,
+    valid_or_partial,
 };
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
 use cmtp_client_audit::kept_roster;
 use cmtp_codec::fleet::Pin;
-use cmtp_codec::{ProcessVerdict, PublicKey, Replay, Verified};
-use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, Unproved, evaluate};
+use cmtp_codec::{Message, ProcessVerdict, PublicKey, Replay, Verified};
+use cmtp_view::{
+    Exchange, Expectations, ProofVerdict, Report, Unproved, evaluate, evaluate_message,
+};
 
 use crate::commands::verify::{display, partial};
 use crate::exit::{Exit, Failure, Outcome};
@@ -49,6 +51,15 @@ pub(crate) fn replay(
 ) -> Outcome<Verified<Replay>> {
     let pin = pin.map(Into::into);
     Ok(valid(&report(file, pin)?, pin)?.replay.clone())
+}
+
+/// Like [`replay`], for the file that `message` would be saved as.
+pub(crate) fn replay_of(
+    message: &Message,
+    pin: Option<impl Into<Pin>>,
+) -> Outcome<Verified<Replay>> {
+    let pin: Option<Pin> = pin.map(Into::into);
+    Ok(valid(&evaluate_message(message, &expectations(pin)?), pin)?.replay.clone())
 }
 
 /// Returns the exchange of a report, if `cmtp verify` would exit 0. Otherwise it fails with that exit code.
