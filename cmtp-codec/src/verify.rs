@@ -10,6 +10,7 @@ mod process;
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use cmtp_spec::{FieldIndex, KeyUse, Opcode, Status, Step};
 
 use crate::chain::{Chain, Link};
@@ -27,6 +28,7 @@ use crate::process::StepTaken;
 use crate::receipt::KnownStatements;
 use crate::seal::Seal;
 use crate::session::SessionTarget;
+use crate::stored::encode_layers;
 use crate::trust::Verified;
 use crate::verify::forward::ForwardState;
 pub use crate::verify::message::verify_partial;
@@ -174,6 +176,13 @@ impl Verifier {
     /// Discards the stored layers and stops storing new ones.
     pub fn forget(&mut self) {
         self.retained = None;
+    }
+
+    /// Appends the stored layers and interim seals to `out` as frames, and returns the layers' hashes.
+    pub fn encode_kept(&self, out: &mut BytesMut) -> &[Digest] {
+        let Some(Retained { links, heads, interims }) = &self.retained else { return &[] };
+        encode_layers(links, 0, interims, out);
+        heads
     }
 
     /// Uses `known` as the cache of verified statements. Call this before the first layer.

@@ -169,6 +169,12 @@ impl Streaming {
         self
     }
 
+    /// Changes from [`Streaming::keeping`] to recording, which starts with the retained layers and withholds nothing.
+    /// Use this after a sealed chunk, if a response turns out to be large. It has no effect once the response is over.
+    pub fn record_instead(&mut self) {
+        self.reader.record_instead();
+    }
+
     /// Returns the next verified bytes of the stored form. Once the response is over, the results
     /// of all calls together are a file that `cmtp verify` accepts.
     pub fn take_recorded(&mut self) -> Bytes {

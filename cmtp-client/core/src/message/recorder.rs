@@ -1,7 +1,7 @@
 //! Incremental encoding of an exchange in stored form. See `cmtp-spec/spec/12-stored.md`.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::{Digest, Frame, Layer, Link, Seal, StoredHeader};
+use cmtp_codec::{Digest, Frame, Layer, Link, Seal, StoredHeader, Verifier};
 use cmtp_spec::limits;
 
 use crate::message::masking::Masking;
@@ -29,6 +29,15 @@ impl Recorder {
     /// Like [`Recorder::new`], but withholds the secrets of a shared door's user.
     pub(crate) fn for_request(request: &PreparedRequest) -> Self {
         Self { masking: Masking::for_request(request), ..Self::new(request.origin()) }
+    }
+
+    /// Like [`Recorder::new`], but starts with the layers that `verifier` has retained.
+    pub(crate) fn after(origin: &Layer, verifier: &Verifier) -> Self {
+        let mut recorder = Self::new(origin);
+        for head in verifier.encode_kept(&mut recorder.bytes) {
+            recorder.head(*head);
+        }
+        recorder
     }
 
     /// Appends a layer. Call [`Recorder::head`] next.

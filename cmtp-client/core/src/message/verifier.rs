@@ -152,6 +152,15 @@ impl ResponseVerifier {
         self.recorder = Some(Box::new(Recorder::for_request(request)));
     }
 
+    /// Changes from retaining to recording, unless the response is over.
+    pub(crate) fn record_instead(&mut self) {
+        let is_possible = self.keep && self.recorder.is_none();
+        if let Some(verifier) = self.verifier.as_ref().filter(|_| is_possible) {
+            self.recorder = Some(Box::new(Recorder::after(&self.origin, verifier)));
+            self.forget();
+        }
+    }
+
     pub(crate) const fn records(&self) -> bool {
         self.recorder.is_some()
     }

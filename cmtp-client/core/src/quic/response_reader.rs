@@ -105,6 +105,11 @@ impl ResponseReader {
         self.verifier.record(&self.request);
     }
 
+    /// Changes from retaining to recording, unless the response is over.
+    pub(crate) fn record_instead(&mut self) {
+        self.verifier.record_instead();
+    }
+
     pub(crate) const fn records(&self) -> bool {
         self.verifier.records()
     }

@@ -27,6 +27,7 @@ mod passphrase;
 mod peer;
 mod proof_file;
 mod receipts;
+mod recording;
 mod rejection;
 mod remote;
 mod stamps;

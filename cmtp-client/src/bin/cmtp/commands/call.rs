@@ -248,6 +248,11 @@ impl Call {
         file.finish(outcome)
     }
 
+    /// Returns whether an option other than `--save` needs the whole response.
+    fn needs_layers(&self) -> bool {
+        self.json || self.verbose || self.receipt != ReceiptLevel::Promise
+    }
+
     fn target(&self) -> anyhow::Result<CallTarget> {
         let path = &self.url.path;
         let parse =

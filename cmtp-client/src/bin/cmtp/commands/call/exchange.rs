@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,14 +16,16 @@ use cmtp_client::{
 use cmtp_client_core::connection::channel::call_until_deadline;
 use cmtp_codec::log::Policy;
 use cmtp_codec::{LogInclusion, Replay, Verified};
-use cmtp_spec::Status;
+use cmtp_spec::{Status, limits};
+use cmtp_view::Call as CallView;
 use tokio::time::{Instant, timeout};
 
 use crate::commands::call::secrets::{Routes, first_secret};
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::inclusion::{self, ReceiptLevel};
-use crate::proof_file::ProofFile;
+use crate::proof_file::{Proof, ProofFile};
+use crate::recording::Recording;
 use crate::rejection::{Rejection, UNKNOWN, failed, failed_write};
 use crate::terminal::{self, BodyOut, say};
 
@@ -155,11 +158,12 @@ impl Call {
             let is_interrupted = has_started && failure.exit() == Exit::NoNode;
             if is_interrupted { failure.about(INTERRUPTED.to_owned()) } else { failure }
         };
-        let proved = self.receipt != ReceiptLevel::Promise;
-        let whole = self.json || self.verbose || self.save.is_some() || proved;
+        let whole = self.needs_layers() || self.save.is_some();
         let mut streaming = if whole { streaming.keeping() } else { streaming };
         let (mut out, mut entries) = (BodyOut::new(), entries::Entries::default());
         let mut has_started = false;
+        let mut recording = context.file.recording();
+        let mut length = 0_usize;
         while let Some(chunk) =
             streaming.next().await.map_err(|error| failed(error, has_started))?
         {
@@ -172,8 +176,14 @@ impl Call {
                     return Ok(CallResult::Complete);
                 }
                 entries.take(&chunk.data);
+                length = length.saturating_add(chunk.data.len());
+                if length > Recording::MEMORY_MAX && !self.needs_layers() {
+                    streaming.record_instead();
+                }
+                record(&mut streaming, &mut recording).map_err(|error| failed(error, true))?;
             }
         }
+        record(&mut streaming, &mut recording).map_err(|error| failed(error, true))?;
         let ending = streaming.finish().await.map_err(|error| failed(error, has_started));
         let printed =
             self.end_body(out, ending.as_ref().is_ok_and(|it| it.is_success() && !it.is_cut()));
@@ -191,6 +201,8 @@ impl Call {
         context.state_request.print_note(ending.status(), ending.fields());
         if let Some(response) = ending.into_answer() {
             self.report(context, &response).await?;
+        } else {
+            context.file.save(|| Proof::Recorded(Rc::new(recording)))?;
         }
         printed?;
         Ok(result)
@@ -199,8 +211,9 @@ impl Call {
     /// Prints a buffered response.
     async fn show(&self, context: &CallContext<'_>, response: &Answer) -> Outcome<CallResult> {
         let mut out = BodyOut::new();
-        if let Some(body) = response.body().filter(|_| !self.json) {
-            out.write(&body);
+        let parts = CallView::of(&response.replay().message.links).response_body().parts();
+        for part in parts.filter(|_| !self.json).into_iter().flatten() {
+            out.write(part);
         }
         let printed = self.end_body(out, response.is_success() && !response.is_cut());
         context.state_request.print_note(response.status(), response.fields());
@@ -225,7 +238,7 @@ impl Call {
         let CallContext { channel, policy, style, file, .. } = *context;
         // A write can't be repeated for its proof, so that is saved even without the receipt.
         if self.receipt != ReceiptLevel::Promise && context.state_request.target.is_write() {
-            file.hold(|| response.to_saved().to_stored());
+            file.hold(|| response.to_saved().into());
         }
         let limit = Duration::from_secs(self.retry.unwrap_or(self.timeout));
         if self.receipt != ReceiptLevel::Promise && has_no_entry(response.replay()) {
@@ -255,11 +268,21 @@ impl Call {
                 say!("secret   {name}: {}", terminal::printable(&String::from_utf8_lossy(value)));
             }
         }
-        let saved = file.save(|| replay.to_saved().to_stored());
+        let saved = file.save(|| replay.to_saved().into());
         if self.json {
             terminal::write_message(&MessageJson::of(replay))?;
         }
         Ok(saved?)
+    }
+}
+
+/// Moves the verified bytes of a large stream's proof to `recording`.
+fn record(streaming: &mut Streaming, recording: &mut Recording) -> Result<(), CallError> {
+    recording.push(&streaming.take_recorded());
+    // [STO-4] No verifier would accept the file.
+    match recording.length() > limits::STORED_MAX {
+        true => Err(CallError::TooLarge { max: limits::STORED_MAX }),
+        false => Ok(()),
     }
 }
 

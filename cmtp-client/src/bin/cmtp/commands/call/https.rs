@@ -1,12 +1,14 @@
 //! `cmtp call` with an `https://` URL.
 
-use std::io;
+use std::io::{self, Read as _, Write};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use clap::ColorChoice;
+use cmtp_base::files::write_whole_with;
 use cmtp_client::evidence::EvidenceSource;
 use cmtp_client::https::{
     HeaderName, HeaderValue, HttpsError, HttpsNode, HttpsRequest, HttpsResponse, HttpsUrl,
@@ -21,8 +23,9 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status};
 use crate::commands::call::Call;
 use crate::connect::block_on;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::inclusion::{self, ReceiptLevel};
-use crate::proof_file::ProofFile;
+use crate::inclusion;
+use crate::proof_file::{Proof, ProofFile};
+use crate::recording::Recording;
 use crate::rejection::UNKNOWN;
 use crate::terminal::{self, BodyOut, say};
 use crate::writes;
@@ -80,18 +83,19 @@ impl Call {
                 say!("cmtp: warning: a proxy has added the header {name}, so the proof has it too");
             }
             response.clock_warning().inspect(|warning| say!("cmtp: warning: {warning}"));
+            let mut read = Read::default();
+            let mut stored = file.recording();
             if let Some(cause) = objection {
-                let mut read = Read::default();
                 if let Some(part) = response.next().await.map_err(failure)? {
-                    read.stored.extend_from_slice(&part.stored);
+                    stored.push(&part.stored);
                     read.is_final = part.is_final;
                 }
-                self.save_read(&response, &read, &file)?;
+                self.save_read(&response, &read, &Rc::new(stored), &file)?;
                 let failure = Failure::invalid(anyhow!(cause));
                 return Err(if is_write { failure.with_advice(UNKNOWN) } else { failure });
             }
-            let mut read = Read::default();
-            let printed = shutdown.or(self.print_body(&mut response, &mut read)).await;
+            let printed = shutdown.or(self.print_body(&mut response, &mut read, &mut stored)).await;
+            let stored = Rc::new(stored);
             match &read.last {
                 None if read.is_final => report(WriteProgress::Succeeded),
                 Some(last)
@@ -102,18 +106,20 @@ impl Call {
                 _ => {}
             }
             // No failure and no signal may cost the proof of what was printed.
-            self.save_read(&response, &read, &file)?;
+            self.save_read(&response, &read, &stored, &file)?;
             match printed {
                 Ok(printed) => printed?.map_err(failure)?,
                 Err(signal) => return Ok(Exit::stopped_by(signal)),
             }
-            if read.is_final && !read.stored.is_empty() {
+            if read.is_final && self.needs_layers() {
                 let finishing =
-                    self.finish_proof(&node, &response, read.stored, policy.as_ref(), color, &file);
+                    self.finish_proof(&node, &response, stored, policy.as_ref(), color, &file);
                 match shutdown.or(finishing).await {
                     Ok(finished) => finished?,
                     Err(signal) => return Ok(Exit::stopped_by(signal)),
                 }
+            } else if read.is_final {
+                file.save(|| Proof::Recorded(stored))?;
             }
             Ok(read.last.map_or(Exit::Success, |last| exit_after(&last, is_write)))
         });
@@ -150,18 +156,18 @@ impl Call {
         &self,
         response: &mut ProvedResponse,
         read: &mut Read,
+        stored: &mut Recording,
     ) -> Outcome<Result<(), HttpsError>> {
-        let is_kept = self.json
-            || self.verbose
-            || self.save.is_some()
-            || self.receipt != ReceiptLevel::Promise;
+        let is_kept = self.needs_layers() || self.save.is_some();
         let mut out = BodyOut::new();
         let result = loop {
             let part = match response.next().await {
                 Ok(Some(part)) => part,
                 end => break end.map(drop),
             };
-            read.stored.extend_from_slice(if is_kept { &part.stored } else { &[] });
+            if is_kept {
+                stored.push(&part.stored);
+            }
             read.is_final = part.is_final;
             for body in part.bodies().filter(|_| !self.json) {
                 // The reader is gone, as after `| head`, or the output has failed.
@@ -187,13 +193,15 @@ impl Call {
         &self,
         node: &HttpsNode,
         response: &ProvedResponse,
-        stored: BytesMut,
+        stored: Rc<Recording>,
         policy: Option<&Arc<Policy>>,
         color: ColorChoice,
         file: &ProofFile<'_>,
     ) -> Outcome<()> {
         let root = response.keys().map(|it| it.root);
-        let message = Unverified::from_stored(stored.freeze()).map_err(Failure::invalid)?;
+        let bytes = stored.to_vec().context("can't read the proof's temporary file")?;
+        drop(stored);
+        let message = Unverified::from_stored(bytes).map_err(Failure::invalid)?;
         let replay = message.verify(root.as_ref()).map_err(Failure::invalid)?;
         let source = EvidenceSource::Https(node.clone());
         let limit = Duration::from_secs(self.timeout);
@@ -211,23 +219,29 @@ impl Call {
         &self,
         response: &ProvedResponse,
         read: &Read,
+        stored: &Rc<Recording>,
         file: &ProofFile<'_>,
     ) -> anyhow::Result<()> {
         let Some(path) = &self.save else { return Ok(()) };
-        let stored = &read.stored[..];
         if read.is_final {
-            file.hold(|| Bytes::copy_from_slice(stored));
+            file.hold(|| Proof::Recorded(Rc::clone(stored)));
             return Ok(());
         }
         // [STO-12]
-        let (header, frames) = stored.split_at(stored.len().min(StoredHeader::LENGTH));
-        let mut part = BytesMut::from(header);
-        response.keys().inspect(|keys| Frame::Keys(KeyList::clone(keys)).encode(&mut part));
-        part.extend_from_slice(frames);
+        let mut list = BytesMut::new();
+        response.keys().inspect(|keys| Frame::Keys(KeyList::clone(keys)).encode(&mut list));
+        let content = |out: &mut dyn Write| -> io::Result<()> {
+            let mut reader = stored.reader()?;
+            io::copy(&mut reader.by_ref().take(StoredHeader::LENGTH as u64), out)?;
+            out.write_all(&list)?;
+            io::copy(&mut reader, out).map(drop)
+        };
+        let part = path.with_added_extension("part");
+        write_whole_with(&part, &content, Existing::Replace)
+            .with_context(|| part.display().to_string())?;
         let keys = response.keys().map(|it| it.to_bytes()).unwrap_or_default();
         let link = response.link().map(|it| ("link", format!("{it}\n").into_bytes()));
-        for (suffix, content) in [("part", part.into()), ("key-list", keys)].into_iter().chain(link)
-        {
+        for (suffix, content) in [("key-list", keys)].into_iter().chain(link) {
             let path = path.with_added_extension(suffix);
             write_whole(&path, &content, Existing::Replace)
                 .with_context(|| path.display().to_string())?;
@@ -241,8 +255,6 @@ impl Call {
 /// The part of a response that has been read.
 #[derive(Default)]
 struct Read {
-    /// Its proof, if an option needs that.
-    stored: BytesMut,
     is_final: bool,
     /// The last layer with an error or a cut.
     last: Option<Layer>,

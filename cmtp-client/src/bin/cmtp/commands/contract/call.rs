@@ -48,7 +48,7 @@ impl Call {
         let outcome = Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let response = channel.call(request).await;
             if let Ok(response) = &response {
-                file.hold(|| response.to_saved().to_stored());
+                file.hold(|| response.to_saved().into());
             }
             Ok(print(&check_write(&target, response)?, self.format)?)
         });
