@@ -14,6 +14,7 @@ mod headers;
 mod hops;
 mod http2;
 mod https;
+mod large_proofs;
 mod methods;
 mod paths;
 mod port;

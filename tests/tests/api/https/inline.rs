@@ -17,6 +17,7 @@ use cmtp_tests::{Home, OutputExt, assert_has};
 
 use super::super::client::Call;
 use super::super::duplex::scene::{handshake, pattern};
+use super::super::large_proofs::{assert_saved_without_a_copy, binary_body};
 use super::super::scene::response_body;
 use super::{CONFIG, Public};
 
@@ -101,6 +102,13 @@ async fn the_callers_copy_has_what_the_journal_withholds() {
         public.scene.exchange(&door, call, |held| held.respond(200, &[], body.as_bytes()));
     assert_eq!(response_body(&public.scene.proof(&door, response.id()).await), body.as_bytes());
     assert!(!public.scene.journal_has("a page of"));
+}
+
+#[test]
+fn a_large_stream_is_saved_without_a_copy_in_memory() {
+    let public = Public::new("");
+    let line = format!("{}/large --token {}", public.origin(), public.key);
+    assert_saved_without_a_copy(&public.scene, &line, &binary_body(20 << 20));
 }
 
 #[test]
