@@ -3,9 +3,10 @@
 import json
 from dataclasses import dataclass, field
 from datetime import datetime
+from io import BytesIO
 from os import PathLike
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from . import _native
 from ._arguments import optional_text, to_bytes, to_fields, wrong_type
@@ -71,18 +72,21 @@ def verify(
         peer: The DID of the peer that must have served `asked`.
         key_list: The node's latest key list or its file, which reveals a compromised signing key.
     """
-    file = _content("proof", proof, "bytes or a path, such as response.proof or proof_of(response).read()")
     if not isinstance(node, str):
         raise wrong_type("node", node, "the DID that you trust, such as node.did")
     texts = {"node": node, "asked": asked, "method": method, "id": id, "by": by, "peer": peer}
-    options = {
+    options: dict[str, Any] = {
         **{name: optional_text(name, value) for name, value in texts.items()},
         "data": None if data is None else to_bytes(data),
         "fields": to_fields(fields),
-        "key_list": None if key_list is None else _content("key_list", key_list, "bytes or a path"),
+        "key_list": None,
     }
+    if key_list is not None:
+        with _open("key_list", key_list, "bytes or a path") as file:
+            options["key_list"] = file.read()
     try:
-        text, request, response = _native.verify_proof(file, options)
+        with _open("proof", proof, "bytes or a path, such as response.proof or proof_of(response).read()") as file:
+            text, request, response = _native.verify_proof(file, options)
     except CmtpError as error:
         is_about_asked = str(error).startswith(("invalid asked", "not the response"))
         if is_about_asked and asked and asked.startswith(("/", "http://", "https://")):
@@ -94,9 +98,9 @@ def verify(
     return Exchange(**summary, request=request, body=response)
 
 
-def _content(option: str, value: bytes | FilePath, expected: str) -> bytes:
+def _open(option: str, value: bytes | FilePath, expected: str) -> BinaryIO:
     if isinstance(value, str | PathLike):
-        return Path(value).read_bytes()
+        return Path(value).open("rb")
     if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value)
+        return BytesIO(bytes(value))
     raise wrong_type(option, value, expected)

@@ -3,6 +3,7 @@
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use cmtp_view::{ProofOptions, ProofSummary};
 use pyo3::prelude::*;
+use pyo3::types::PyBytes;
 
 use crate::error;
 
@@ -22,16 +23,36 @@ pub(crate) struct Options {
 }
 
 /// The summary as JSON, the request's body and the response's.
-type Summary = (String, Option<Vec<u8>>, Option<Vec<u8>>);
+type Summary<'py> = (String, Option<Bound<'py, PyBytes>>, Option<Bound<'py, PyBytes>>);
 
-/// Verifies a saved exchange.
+/// Verifies the saved exchange in a binary file object.
 #[pyfunction]
-pub(crate) fn verify_proof(py: Python<'_>, file: &[u8], options: Options) -> PyResult<Summary> {
+pub(crate) fn verify_proof<'py>(
+    py: Python<'py>,
+    file: &Bound<'py, PyAny>,
+    options: Options,
+) -> PyResult<Summary<'py>> {
     let Options { node, peer, key_list, asked, method, data, fields, id, by } = options;
     let options = ProofOptions { node, peer, key_list, asked, method, data, fields, id, by };
-    let verified = py.detach(|| cmtp_view::verify_proof(file.to_vec(), &options));
+    let file = read_all(file)?;
+    let verified = py.detach(|| cmtp_view::verify_proof(file, &options));
     let ProofSummary { json, request, body } = verified.map_err(|it| error::of_proof(py, it))?;
-    Ok((json.to_string(), request.map(Vec::from), body.map(Vec::from)))
+    // The request comes first, because it may be all that still holds the file's memory.
+    let [request, body] = [request, body].map(|part| part.map(|it| PyBytes::new(py, &it)));
+    Ok((json.to_string(), request, body))
+}
+
+/// Reads in pieces, so that Python does not hold the file too.
+fn read_all(file: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
+    let mut all = Vec::new();
+    loop {
+        let read = file.call_method1("read", (PIECE,))?;
+        let piece = read.cast::<PyBytes>()?.as_bytes();
+        if piece.is_empty() {
+            return Ok(all);
+        }
+        all.extend_from_slice(piece);
+    }
 }
 
 /// Returns whether `signature` is a valid Ed25519 signature of `message`.
@@ -41,3 +62,5 @@ pub(crate) fn verify_ed25519(public_key: &[u8], message: &[u8], signature: &[u8]
     public_key.len() == 32
         && UnparsedPublicKey::new(&ED25519, public_key).verify(message, signature).is_ok()
 }
+
+const PIECE: usize = 64 << 10;

@@ -100,6 +100,19 @@ def test_proof_must_be_from_the_node_intact_and_of_the_request(node):
         cmtp.verify(proof)
 
 
+def test_a_large_proof_is_in_memory_only_beside_its_bodies(world, node):
+    file = world.folder / "large.cmtp"
+    file.write_bytes(node.call("0xS:echo", bytes(10_000_000)).proof)
+    growth = world.script(f"""
+import cmtp, pathlib, re
+peak = lambda: int(re.search(r"VmHWM:\\s*(\\d+)", pathlib.Path("/proc/self/status").read_text())[1]) << 10
+before = peak()
+assert len(cmtp.verify("large.cmtp", node="{node.did}").body) == 10_000_000
+print(peak() - before)
+""")
+    assert int(growth) < 2.9 * file.stat().st_size
+
+
 def test_key_list_reveals_a_compromised_key(world):
     # [RCP-17]
     server = Server(world, "rotated").start()
