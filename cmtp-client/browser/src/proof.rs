@@ -1,56 +1,22 @@
-//! The entry point for `verify` of the npm package. `sdk/node/lib/verify.js` calls it.
+//! The entry point for `verify` of the npm package. `sdk/node/lib/verifier.js` calls it.
 
 use std::mem;
 
-use cmtp_view::{ProofOptions, verify_proof};
-use serde_json::{Value, json};
+use cmtp_view::verify_packed;
 
 use crate::{INPUT, OUTPUT, lock};
 
-/// Verifies the input: `options` bytes of JSON, the request body and the key list whose lengths
-/// that gives, and the file.
+/// Verifies the input, as [`verify_packed`] does.
 ///
 /// Returns the length of the JSON. The bodies whose lengths it gives follow it in the output.
 #[expect(unsafe_code, reason = "JavaScript calls it by name")]
 #[unsafe(no_mangle)]
 extern "C" fn check(options: usize) -> usize {
-    let mut input = mem::take(&mut *lock(&INPUT));
-    let options = take_options(&mut input, options);
-    let (json, bodies) = match verify_proof(input, &options) {
-        Ok(summary) => {
-            let (mut json, bodies) = (summary.json, [summary.request, summary.body]);
-            json["lengths"] = bodies.iter().map(|it| it.as_ref().map(|it| it.len())).collect();
-            (json, bodies)
-        }
-        Err(error) => {
-            (json!({ "reason": error.reason.as_str(), "message": error.message }), [None, None])
-        }
-    };
+    let input = mem::take(&mut *lock(&INPUT));
+    let (json, bodies) = verify_packed(input, options);
     let mut output = lock(&OUTPUT);
-    *output = json.to_string().into_bytes();
+    *output = json.into_bytes();
     let length = output.len();
     bodies.iter().flatten().for_each(|body| output.extend_from_slice(body));
     length
-}
-
-/// Removes everything before the file from `input`. Malformed JSON names no node, so it fails.
-fn take_options(input: &mut Vec<u8>, length: usize) -> ProofOptions {
-    let mut take = |length: usize| input.drain(..length.min(input.len())).collect::<Vec<_>>();
-    let json: Value = serde_json::from_slice(&take(length)).unwrap_or_default();
-    let mut bytes = |name: &str| json[name].as_u64().map(|length| take(length as usize));
-    let text = |value: &Value| value.as_str().map(str::to_owned);
-    let field = |it: &Value| {
-        (text(&it["name"]).unwrap_or_default(), text(&it["value"]).unwrap_or_default())
-    };
-    ProofOptions {
-        data: bytes("data"),
-        key_list: bytes("keyList"),
-        node: text(&json["node"]).unwrap_or_default(),
-        peer: text(&json["peer"]),
-        asked: text(&json["asked"]),
-        method: text(&json["method"]),
-        id: text(&json["id"]),
-        by: text(&json["by"]),
-        fields: json["fields"].as_array().into_iter().flatten().map(field).collect(),
-    }
 }

@@ -20,7 +20,7 @@ export function connect(first, second) {
 }
 
 /**
- * Loads the library at the first use, so that `verify` and the middleware work without it.
+ * Loads the library at the first use, so that the rest of the package works without it.
  * @type {import("./native.js").Prepare}
  */
 async function prepare(settings) {
@@ -55,7 +55,7 @@ function load() {
 }
 
 /** @returns {import("./native.js").Addon} */
-function addon() {
+export function addon() {
   try {
     return createRequire(import.meta.url)("./cmtp.node");
   } catch (error) {

@@ -53,6 +53,7 @@ export interface Addon extends Pick<Library, "Handle" | "responseId" | "response
     drain(): unknown[];
     close(): void;
   };
+  verify(parts: Uint8Array[], path?: string): [json: string, request?: Bytes, body?: Bytes];
 }
 
 export interface Node {

@@ -1,4 +1,4 @@
-// Offline verification, by the WebAssembly build of the Rust verifier.
+// Offline verification, by the WebAssembly build of the Rust verifier. The native build has the same input and result.
 
 import { bytes, only, optional, pairs, text } from "./arguments.js";
 import { UsageError, VerificationError } from "./errors.js";
@@ -30,8 +30,13 @@ export function inputOf(proof, options, contentOf) {
   };
   const parts = [JSON.stringify(expected), data, keyList, contentOf("proof", proof)].map(encoded).filter((part) => part !== undefined);
   const size = parts.reduce((sum, part) => sum + part.length, 0);
-  if (size > INPUT_MAX) throw new UsageError(`the proof has ${size} bytes, and verify takes at most ${INPUT_MAX}; use cmtp verify`);
+  checkSize(size);
   return { parts, size, asked: options.asked };
+}
+
+/** @param {number} size The bytes of the proof and the options. */
+export function checkSize(size) {
+  if (size > INPUT_MAX) throw new UsageError(`the proof has ${size} bytes, and verify takes at most ${INPUT_MAX}; use cmtp verify`);
 }
 
 /**
@@ -50,17 +55,25 @@ export function verdictOf({ parts, size, asked }, instance, copy) {
   }
   const length = exports.check(parts[0].length) >>> 0;
   const output = new Uint8Array(exports.memory.buffer, exports.output() >>> 0);
-  const result = JSON.parse(new TextDecoder().decode(output.subarray(0, length)), (_name, value) => value ?? undefined);
-  if (result.reason) throw errorOf(result, asked);
-  const { lengths: [request, body], is_cut: isCut, time, ...rest } = result;
   const bodies = output.subarray(length);
-  return {
-    ...rest,
-    isCut,
-    time: time && new Date(time),
-    request: request === undefined ? undefined : copy(bodies.subarray(0, request)),
-    body: body === undefined ? undefined : copy(bodies.subarray(request, (request ?? 0) + body)),
-  };
+  return verifiedOf(new TextDecoder().decode(output.subarray(0, length)), asked, ([request, body]) => [
+    request === undefined ? undefined : copy(bodies.subarray(0, request)),
+    body === undefined ? undefined : copy(bodies.subarray(request, (request ?? 0) + body)),
+  ]);
+}
+
+/**
+ * @param {string} json The verifier's result.
+ * @param {string | undefined} asked
+ * @param {(lengths: (number | undefined)[]) => (import("./bytes.js").Bytes | undefined)[]} bodiesOf
+ * @returns {import("./index.js").Verified}
+ */
+export function verifiedOf(json, asked, bodiesOf) {
+  const result = JSON.parse(json, (_name, value) => value ?? undefined);
+  if (result.reason) throw errorOf(result, asked);
+  const { lengths, is_cut: isCut, time, ...rest } = result;
+  const [request, body] = bodiesOf(lengths);
+  return { ...rest, isCut, time: time && new Date(time), request, body };
 }
 
 /**

@@ -1,6 +1,6 @@
 //! The native library of the npm package `cmtp`.
 //!
-//! It only converts values between JavaScript and `cmtp_sdk::js`, and is not an interface for users.
+//! It only converts values between JavaScript and `cmtp_sdk::js` or the verifier, and is not an interface for users.
 //! The files in `lib` check arguments and provide the public classes. `lib/native.d.ts` declares
 //! what this library exports.
 //!
@@ -9,3 +9,4 @@
 
 pub mod bridge;
 pub mod value;
+pub mod verify;

@@ -1,12 +1,16 @@
-// `verify` on the specification's vectors and on proofs from `cmtp`. The native library is absent.
+// `verify` on the specification's vectors and on proofs from `cmtp`. The native library is absent, unless
+// native-verify.test.js imports this file.
 
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 
-import { identity, install, local, run, Server, vectors } from "./world.js";
+import { identity, install, local, run, script, Server, vectors } from "./world.js";
 
-const { connect, CmtpError, UsageError, VerificationError, verify } = await (await install({ isNative: false }))("cmtp");
+const isNative = import.meta.url.endsWith("?native");
+const { connect, CmtpError, UsageError, VerificationError, verify } = await (await install({ isNative }))("cmtp");
+if (isNative) fs.rmSync(local("node_modules/cmtp/lib/verifier.wasm"));
 const BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
 const VERDICTS = { invalid: "invalid", "not-authentic": "consistent", "needs-newer-version": "needs a newer version" };
 
@@ -99,8 +103,30 @@ test("a proof must be from the node, intact, and for the request", async () => {
   for (const options of [undefined, {}, { node: "" }, { node, ask: "0xS:time" }, { node, data: "ho" }, { node, keyList: bytes }]) {
     assert.throws(() => verify(bytes, options), UsageError);
   }
+  assert.equal(verify(pathToFileURL(file), { node }).id, id);
+  assert.throws(() => verify(local("missing.cmtp"), { node }), { code: "ENOENT" });
 });
 
-test("only connect needs the native library", async () => {
+test("a large proof is in memory only beside its bodies", { skip: !isNative }, async () => {
+  const server = await new Server("large").start();
+  const env = { CMTP_HOME: local("large-home") };
+  await identity("large-home");
+  fs.writeFileSync(local("body"), Buffer.alloc(10_000_000));
+  for (const [file, data] of [["small.cmtp", "hi"], ["large.cmtp", "@body"]]) {
+    await run("cmtp", ["call", `${server.url}/0xS:echo`, "--login", "--data", data, "--save", file], env);
+  }
+  const growth = await script(`
+    import fs from "node:fs";
+    import { verify } from "cmtp";
+    const [before, after] = ["small.cmtp", "large.cmtp"].map((file) => {
+      verify(file, { node: "${server.did}" });
+      return /VmHWM:\\s*(\\d+)/.exec(fs.readFileSync("/proc/self/status", "utf8"))[1] * 1024;
+    });
+    console.log(after - before);
+  `);
+  assert(Number(growth) < 2.9 * fs.statSync(local("large.cmtp")).size, growth);
+});
+
+test("only connect needs the native library", { skip: isNative }, async () => {
   await assert.rejects(connect(), (error) => error instanceof CmtpError && /can't load cmtp's native library/.test(error.message));
 });

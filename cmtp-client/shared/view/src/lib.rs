@@ -69,6 +69,7 @@ pub use crate::page::{
     target_text, unverified_article,
 };
 pub use crate::postdated::Postdated;
+pub use crate::proof::packed::verify_packed;
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,
 };

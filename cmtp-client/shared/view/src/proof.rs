@@ -1,5 +1,7 @@
 //! Offline verification of a saved exchange, for the Python and Node.js packages.
 
+pub(crate) mod packed;
+
 use bytes::Bytes;
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::{Layer, Message, Name, PublicKey, Replay};
