@@ -592,6 +592,10 @@ pub mod limits {
     ///
     /// Unit: writes.
     pub const WRITES_CEILING: u64 = 16_777_216;
+    /// Highest value that an operator may set for `answer-memory-max`; allows `waiting-max` downloads on one route.
+    ///
+    /// Unit: bytes.
+    pub const ANSWER_MEMORY_CEILING: u64 = 4_294_967_296;
     /// Maximum number of request streams that a client may have open at a time.
     ///
     /// Unit: streams.
@@ -640,10 +644,10 @@ pub mod limits {
     ///
     /// Unit: handshakes.
     pub const HANDSHAKES_MAX: u64 = 1_024;
-    /// Maximum number of dispatched requests without a response yet; equals 16 fully used connections.
+    /// Maximum number of dispatched requests without a response yet; one route gets at most half, which equals 16 fully used connections.
     ///
     /// Unit: requests.
-    pub const IN_FLIGHT_MAX: u64 = 4_096;
+    pub const IN_FLIGHT_MAX: u64 = 8_192;
     /// Maximum number of requests that only wait, for a stream's next bytes or the log's next checkpoint; these do not count as in flight.
     ///
     /// Unit: requests.
@@ -652,10 +656,14 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const BODY_MEMORY_MAX: u64 = 268_435_456;
-    /// Maximum memory for response bodies that are being prepared or sent; fits 16 maximum-size bodies.
+    /// Maximum memory for response bodies that are being prepared or sent; fits 16 maximum-size bodies. One route gets at most half. Responses without room may use half as much again.
     ///
     /// Unit: bytes.
     pub const ANSWER_MEMORY_MAX: u64 = 268_435_456;
+    /// Part of `answer-memory-max` that a fast stream from an HTTP service reserves for its buffers; allows 256 downloads on one route.
+    ///
+    /// Unit: bytes.
+    pub const DOWNLOAD_MEMORY: u64 = 524_288;
     /// Maximum memory per connection for requests whose LAYER frame is incomplete; fits 4 maximum-size frames, or 1 KiB on each of 256 streams.
     ///
     /// Unit: bytes.

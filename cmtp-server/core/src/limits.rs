@@ -102,7 +102,7 @@ limits! {
     /// Maximum bytes of request bodies in memory.
     body_memory_max: u64 = u64::from, "body-memory-max", 1..=limits::BODY_MEMORY_MAX;
     /// Maximum bytes of response bodies that are being prepared or sent.
-    answer_memory_max: u64 = u64::from, "answer-memory-max", 1..=limits::ANSWER_MEMORY_MAX;
+    answer_memory_max: u64 = u64::from, "answer-memory-max", 1..=limits::ANSWER_MEMORY_MAX => limits::ANSWER_MEMORY_CEILING;
     /// Maximum bytes of incomplete request heads per connection. The largest AUTH and LAYER frames
     /// must fit.
     head_memory_max: u64 = u64::from, "head-memory-max", 131_072..=limits::HEAD_MEMORY_MAX;

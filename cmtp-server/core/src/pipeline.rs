@@ -212,6 +212,11 @@ impl Pipeline {
         self.live.send_replace(Arc::new(live));
     }
 
+    /// [LIM-16] Returns a warning for each route that has used its share of the slots or the memory.
+    pub fn crowded_routes(&self) -> Vec<String> {
+        self.budget.routes.warnings()
+    }
+
     /// Evaluates a request's head.
     pub(crate) fn evaluate(
         &self,

@@ -45,6 +45,8 @@ pub type Survey = dyn Fn() -> BoxFuture<'static, Arc<Announced>> + Send + Sync;
 /// A target pattern and the service that handles it.
 #[derive(Clone)]
 pub struct Route {
+    /// The name in warnings. All rows of an API have the same one, and so one share of the node.
+    pub(crate) name: String,
     pattern: Pattern,
     /// Whether the route serves writes. The pattern uses read opcodes in either case.
     serves_writes: bool,
@@ -157,6 +159,7 @@ impl Route {
     ) -> Option<Self> {
         let (pattern, serves_writes) = read_spelling(target);
         Some(Self {
+            name: format!("the route {target}"),
             pattern: Pattern::parse(&pattern).ok()?,
             serves_writes,
             secrets: Vec::new(),
@@ -195,6 +198,10 @@ impl Route {
     fn new(route: &RouteConfig, config: &Config, service: Arc<Endpoint>) -> Self {
         let api = api_of(route);
         Self {
+            name: match route.api() {
+                Some(api) => format!("the API {api}"),
+                None => format!("the route {}", spelled(&route.target, route.serves_writes)),
+            },
             pattern: route.target.clone(),
             serves_writes: route.serves_writes,
             secrets: api.map(|api| api.secrets.clone()).unwrap_or_default(),

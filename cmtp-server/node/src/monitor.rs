@@ -191,6 +191,7 @@ impl Monitor {
         all.extend(key_set_warnings(&self.pipeline.live().issuers));
         let services = self.route_services();
         all.extend(services.warnings());
+        all.extend(self.pipeline.crowded_routes());
         all.extend(services.proofs.exporter.trouble());
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));

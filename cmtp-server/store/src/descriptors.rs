@@ -23,5 +23,5 @@ pub fn ran_out(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Twice the default limit of requests in flight.
+/// The default limit of requests in flight.
 const RESERVED_MAX: u64 = 8192;

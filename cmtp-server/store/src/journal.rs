@@ -618,6 +618,20 @@ impl Journal {
         Ok(message)
     }
 
+    /// Like [`Self::read`], for a complete message, on another thread and in the turn of `reader`.
+    pub async fn read_for(
+        self: &Arc<Self>,
+        pieces: Vec<u64>,
+        reader: &Arc<Account>,
+    ) -> io::Result<cmtp_codec::Message> {
+        let journal = Arc::clone(self);
+        let read = move || {
+            let message = journal.read(&pieces).map_err(io::Error::other)?.into_message();
+            message.ok_or_else(|| io::Error::other("the message has no final seal"))
+        };
+        readers::run(Some(reader), read).await
+    }
+
     /// Reads the first of these ascending entries, and those after it that share its commit. Returns
     /// their pieces, and the receipts that their callers got.
     pub fn pieces_with_receipts(&self, entries: &[u64]) -> io::Result<Vec<(Record, Receipt)>> {

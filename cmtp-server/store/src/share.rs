@@ -6,6 +6,8 @@ pub mod holders;
 pub mod networks;
 pub mod offload;
 pub mod pool;
+pub mod response;
+pub mod routes;
 pub mod seals;
 pub mod window;
 

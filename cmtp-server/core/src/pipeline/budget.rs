@@ -7,6 +7,8 @@ use std::sync::atomic::AtomicU64;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::networks::address_key;
 use cmtp_server_store::share::pool::{Account, Exhausted, Kind, Portion, ResourcePool};
+use cmtp_server_store::share::response::{Arrival, ResponseMemory};
+use cmtp_server_store::share::routes::{RouteShares, RouteSlot};
 use cmtp_server_store::weak_map::WeakMap;
 
 use crate::limits::Limits;
@@ -22,6 +24,9 @@ pub(crate) struct Budget {
     responses: ResourcePool,
     /// The part of `responses` that streams may reserve for groups of segments.
     groups: ResourcePool,
+    /// The memory of responses that have no room in `responses` yet.
+    spare: ResourcePool,
+    pub(crate) routes: RouteShares,
     /// The growth of QUIC windows.
     pub(crate) windows: ResourcePool,
     accounts: WeakMap<IpAddr, Account>,
@@ -37,19 +42,23 @@ pub(crate) struct RequestBudget<'a> {
     /// From a different pool than `body`, so that requests and responses cannot deadlock.
     pub(crate) response: Portion<'a>,
     slot: Portion<'a>,
+    route_slot: Option<RouteSlot>,
     /// Whether `slot` is from the waiting pool instead of the in-flight pool.
     pub(crate) is_waiting: bool,
 }
 
 impl Budget {
     pub(crate) fn new(limits: &Limits) -> Self {
+        let in_flight = ResourcePool::new(Kind::InFlight, limits.in_flight_max);
         Self {
-            in_flight: ResourcePool::new(Kind::InFlight, limits.in_flight_max),
+            routes: RouteShares::new(in_flight.clone(), limits.answer_memory_max),
+            in_flight,
             waiting: ResourcePool::new(Kind::Waiting, limits.waiting_max),
             bodies: ResourcePool::new(Kind::Bodies, limits.body_memory_max),
             inputs: ResourcePool::new(Kind::Service, limits.body_memory_max / 2),
             responses: ResourcePool::new(Kind::Responses, limits.answer_memory_max),
             groups: ResourcePool::new(Kind::Service, limits.answer_memory_max / 4),
+            spare: ResourcePool::new(Kind::Service, limits.answer_memory_max.div_ceil(2)),
             windows: ResourcePool::new(Kind::Service, limits.window_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
@@ -89,6 +98,7 @@ impl Budget {
             body: self.bodies.portion(account),
             response: self.responses.portion(account),
             slot: self.in_flight.portion(account),
+            route_slot: None,
             is_waiting: false,
         }
     }
@@ -100,11 +110,27 @@ impl RequestBudget<'_> {
         self.slot.take(1).map_err(|exhausted| no_slot(exhausted, "in flight"))
     }
 
+    /// [LIM-16] Counts the slot and the response for the route `name` too, or fails with 503.
+    pub(crate) fn enter_route(&mut self, name: &str) -> Result<(), Refusal> {
+        self.route_slot = Some(self.budget.routes.enter(name, &mut self.response)?);
+        Ok(())
+    }
+
+    /// [LIM-17] Charges a complete response of `bytes`. Only that of a read may be rejected.
+    pub(crate) fn charge(
+        &mut self,
+        bytes: usize,
+        is_write: bool,
+    ) -> Result<ResponseMemory, Refusal> {
+        let arrival = Arrival { bytes, is_write, route: self.route_slot.as_ref() };
+        ResponseMemory::take(arrival, &mut self.response, &self.budget.spare)
+    }
+
     /// [LIM-12] Exchanges the in-flight slot for a waiting slot.
     pub(crate) fn start_waiting(&mut self) -> Result<(), Refusal> {
         let mut slot = self.budget.waiting.portion(self.account);
         slot.take(1).map_err(|exhausted| no_slot(exhausted, "that wait"))?;
-        (self.slot, self.is_waiting) = (slot, true);
+        (self.slot, self.route_slot, self.is_waiting) = (slot, None, true);
         Ok(())
     }
 }

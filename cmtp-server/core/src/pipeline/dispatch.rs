@@ -144,6 +144,9 @@ impl<'a> Exchange<'a, '_> {
         // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
         let time_left = route.timeout.min(admit::time_left(self.response.origin, time)?);
         let time_left = time_left.min(handling.time_max.unwrap_or(time_left));
+        if handling.dispatch.is_some() {
+            self.share.enter_route(&route.name)?;
+        }
         let stop = (handling.on_stop == OnStop::Cancel).then(|| self.response.outlet.stop_signal());
         let is_awaited = matches!(handling.on_stop, OnStop::Finish | OnStop::Cancel);
         let in_flight = is_awaited.then(|| self.pipeline.traffic.http_call()).flatten();

@@ -2,6 +2,7 @@
 
 mod buffer;
 mod group;
+mod large;
 
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ use crate::pipeline::outlet::Outlet;
 use crate::pipeline::parents::{Child, OpenParent, ParentCall, Parents};
 use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::{MessageBuffer, Unsent};
+use crate::pipeline::response::large::LargeResponse;
 use crate::pipeline::signatures::{SignatureCheck, SignatureQueue};
 use crate::service::order::BatchSlot;
 use crate::service::plan::Bodies;
@@ -89,6 +91,7 @@ pub(crate) struct ResponseBuilder<'a> {
     child: Option<&'a Child>,
     /// Set once the service may make inner calls.
     pub(super) parent: Option<Box<OpenParent>>,
+    large: Option<Box<LargeResponse>>,
 }
 
 /// The peer's part of a forwarded request.
@@ -137,6 +140,7 @@ impl<'a> ResponseBuilder<'a> {
             time: 0,
             child: credentials.child.as_ref(),
             parent: None,
+            large: None,
             origin,
         }
     }
@@ -618,6 +622,7 @@ impl<'a> ResponseBuilder<'a> {
             false => self.sealed(entry_type, flags, Chain::seal).await?,
         };
         self.append_seal(seal);
+        self.large.iter_mut().for_each(|large| large.pieces.clone_from(&self.pieces));
         Ok(std::mem::take(&mut self.pieces))
     }
 
@@ -654,6 +659,8 @@ impl<'a> ResponseBuilder<'a> {
         entry_type: EntryType,
         flags: EntryFlags,
     ) -> Result<(), Fault> {
+        // An error has replaced a large response, or the operator asks for the status.
+        self.large = None;
         let seal = self.unrecorded_seal(entry_type, flags);
         self.append_seal(seal);
         self.flush().await
@@ -716,7 +723,11 @@ impl<'a> ResponseBuilder<'a> {
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         self.has_sent = true;
         let secrets = std::mem::take(&mut self.secrets);
-        let frames = match self.message.take_unsent() {
+        let unsent = match self.large.is_some() {
+            true => Box::pin(self.take_large()).await?,
+            false => self.message.take_unsent(),
+        };
+        let frames = match unsent {
             Unsent::Layers(part) => return self.outlet.send(SealedPart { secrets, ..part }).await,
             Unsent::Frames(frames) => frames,
         };

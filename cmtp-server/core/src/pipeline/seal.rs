@@ -5,7 +5,7 @@
 use cmtp_codec::{DecodeErrorKind, Fqmn, Layer};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::writes::Claimed;
-use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Step, binding};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Step, binding, limits};
 
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::dispatch::Job;
@@ -63,11 +63,13 @@ impl Exchange<'_, '_> {
                 refusal.no_effect &= !parent.may_have_effect();
             }
         }
-        if let Some(body) = reply.as_ref().ok().and_then(Reply::data)
-            && !is_decided
-        {
-            // [LIM-10] Responses hold at most `answer-memory-max` bytes.
-            self.share.response.reserve(body.len()).await;
+        // [LIM-10] A small response never waits for memory.
+        let bytes = reply.as_ref().map_or_else(size_of_error, Reply::size);
+        if bytes as u64 > limits::SEGMENT_BYTES_MAX && !is_decided {
+            match self.share.charge(bytes, claimed.is_some()) {
+                Ok(memory) => self.response.charge_to(memory),
+                Err(refusal) => reply = Err(refusal),
+            }
         }
         match claimed {
             Some(claimed) => Box::pin(self.finish_write(job, step, claimed, reply)).await,
@@ -231,6 +233,11 @@ impl Exchange<'_, '_> {
         claimed.settled();
         self.response.flush().await
     }
+}
+
+fn size_of_error(refusal: &Refusal) -> usize {
+    let body = refusal.service_response.as_ref().and_then(|it| it.body.as_ref());
+    body.map_or(0, |(_salt, body)| body.len())
 }
 
 /// [NAT-5] Returns the error that replaces an unusable reply.

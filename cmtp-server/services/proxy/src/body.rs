@@ -11,6 +11,7 @@ use hyper::HeaderMap;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
+use crate::buffers::Buffers;
 use crate::connections::Lease;
 use crate::failure::HttpFailure;
 
@@ -34,6 +35,8 @@ pub(super) struct BodyReader {
     pub(super) may_stream: bool,
     /// The time at which an incomplete body becomes a stream.
     pub(super) stream_at: Option<Instant>,
+    /// The time from which the body is read even without memory, so that the outcome of a write is not lost.
+    pub(super) read_by: Option<Instant>,
     /// The trailers, once they have arrived.
     pub(super) trailers: HeaderMap,
 }
@@ -50,7 +53,7 @@ impl BodyReader {
         }
         // [LIM-10] Memory is reserved before the body is read into it.
         let length = usize::try_from(length).unwrap_or_default();
-        reserve(budget, length).await;
+        reserve(budget, length, self.read_by).await;
         let mut read = BytesMut::with_capacity(length);
         loop {
             let frame = match self.stream_at {
@@ -63,9 +66,15 @@ impl BodyReader {
             if (read.len() + data.len()) as u64 > self.max_len {
                 return self.too_large([read.freeze(), data]);
             }
-            reserve(budget, read.len() + data.len()).await;
+            // Bodies that grow in small steps would use up the memory, and then wait for each other.
+            let wanted = match read.len() + data.len() {
+                bytes if length > 0 || bytes as u64 <= limits::SEGMENT_BYTES_MAX => bytes,
+                bytes => bytes.max(limits::DOWNLOAD_MEMORY as usize),
+            };
+            reserve(budget, wanted, self.read_by).await;
             read.extend_from_slice(&data);
         }
+        budget.shrink_to(read.len() as u64);
         self.lease.release(self.body).await?;
         Ok(ResponseBody::Complete { data: read.freeze(), trailers: self.trailers })
     }
@@ -76,20 +85,22 @@ impl BodyReader {
     }
 
     /// Streams `received` and the rest of the body. `end` gets the trailers, and may end the stream
-    /// with an error.
+    /// with an error. `memory` is the charge for `received`.
     pub(super) fn into_segments(
         self,
         received: Vec<Bytes>,
+        memory: Portion<'static>,
         end: impl FnOnce(&HeaderMap) -> Result<(), Refusal> + Send + 'static,
     ) -> Segments {
-        let rest = stream::try_unfold((self, end), |(mut reader, end)| async move {
-            let Some(frame) = reader.body.frame().await else {
+        let state = (self, Buffers::new(memory, &received), end);
+        let rest = stream::try_unfold(state, |(mut reader, mut buffers, end)| async move {
+            let Some(frame) = buffers.next_frame(&mut reader.body).await else {
                 let released = reader.lease.release(reader.body).await;
                 released.map_err(|failure| failure.refusal(false))?;
                 return end(&reader.trailers).map(|()| None);
             };
             let data = reader.data_of(frame).map_err(|failure| failure.refusal(false))?;
-            Ok(Some((data, (reader, end))))
+            Ok(Some((data, (reader, buffers, end))))
         });
         stream::iter(received).map(Ok).chain(rest).boxed()
     }
@@ -111,11 +122,15 @@ impl BodyReader {
     }
 }
 
-/// Reserves memory for a body that is longer than a segment.
-///
-/// The wait counts against the deadline. A short body is charged after it was read, so that the outcome of a write is not lost.
-async fn reserve(budget: &mut Portion<'_>, bytes: usize) {
-    if bytes as u64 > limits::SEGMENT_BYTES_MAX {
-        budget.reserve(bytes).await;
+/// Reserves memory for a body that is longer than a segment, or waits `until` that time. The wait counts
+/// against the deadline.
+async fn reserve(budget: &mut Portion<'_>, bytes: usize, until: Option<Instant>) {
+    if bytes as u64 <= limits::SEGMENT_BYTES_MAX {
+        return;
+    }
+    match until {
+        // [LIM-17] The pipeline then treats it like a NATS reply without room.
+        Some(time) => timeout_at(time, budget.reserve(bytes)).await.unwrap_or_default(),
+        None => budget.reserve(bytes).await,
     }
 }

@@ -12,6 +12,7 @@
 
 mod api;
 mod body;
+mod buffers;
 mod check;
 mod connections;
 mod duplex;

@@ -94,7 +94,10 @@ impl ResponseReader {
         let is_limited = may_stream && request.has_path;
         let max_len = if is_limited { self.body_max.min(STREAM_ABOVE) } else { self.body_max };
         let trailers = HeaderMap::new();
-        let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
+        let now = Instant::now();
+        let half_time = now + request.deadline.saturating_duration_since(now) / 2;
+        let read_by = request.is_write.then_some(half_time);
+        let reader = BodyReader { body, lease, max_len, may_stream, stream_at, read_by, trailers };
         let mut body =
             match may_stream && !has_length && has_type(&head.headers, "text/event-stream") {
                 true => Ok(reader.stream([])),
@@ -174,7 +177,10 @@ impl ResponseReader {
                     }
                     grpc::end_stream(&filter, &trailers, sender)
                 };
-                Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
+                Ok(Reply {
+                    segments: Some(reader.into_segments(received, budget.detach(), end)),
+                    ..reply
+                })
             }
             (Ok(ResponseBody::Stream(received, reader)), _) => {
                 let end = move |trailers: &HeaderMap| {
@@ -182,7 +188,10 @@ impl ResponseReader {
                     check_none_lost(trailers, is_lost, HttpFailure::Trailer)
                         .map_err(|it| it.refusal(false))
                 };
-                Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
+                Ok(Reply {
+                    segments: Some(reader.into_segments(received, budget.detach(), end)),
+                    ..reply
+                })
             }
         };
         extras.secrets = secrets;

@@ -324,6 +324,8 @@ async fn handshake(
     if version != Version::HTTP_2 {
         let mut builder = http1::Builder::new();
         builder.max_headers(limits::FIELDS_MAX as usize);
+        // [LIM-10] A download holds three such buffers, which would otherwise grow to 400 KiB each.
+        builder.max_buf_size(limits::LAYER_FRAME_MAX as usize);
         // RFC 9112 section 5.1: a proxy removes such spaces.
         builder.allow_spaces_after_header_name_in_responses(true);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
+use std::mem;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -55,6 +56,8 @@ pub struct Portion<'a> {
     size: u64,
     /// Identifies the portion once it has had to wait, and is 0 until then.
     number: u64,
+    /// The same units in the pool of a route, if they count for one. They are taken first.
+    of_route: Option<Box<Portion<'static>>>,
 }
 
 /// The limit that a reservation hit.
@@ -159,7 +162,23 @@ impl ResourcePool {
 
     /// Returns an empty portion.
     pub const fn portion<'a>(&'a self, account: &'a Arc<Account>) -> Portion<'a> {
-        Portion { pool: Cow::Borrowed(self), account: Cow::Borrowed(account), size: 0, number: 0 }
+        Portion {
+            pool: Cow::Borrowed(self),
+            account: Cow::Borrowed(account),
+            size: 0,
+            number: 0,
+            of_route: None,
+        }
+    }
+
+    pub(super) fn free(&self) -> u64 {
+        self.0.lock().free
+    }
+
+    /// Whether portions wait, and two thirds of the pool are in use.
+    pub(super) fn is_scarce(&self) -> bool {
+        let state = self.0.lock();
+        !state.waiting.is_empty() && state.free < state.total / 3
     }
 
     /// Waits until the address may hold one more slot, and acquires it.
@@ -179,7 +198,23 @@ impl Portion<'_> {
     /// An empty portion of the same pot and address, which may outlive the request.
     pub fn sibling(&self) -> Portion<'static> {
         let pool = Cow::Owned(ResourcePool::clone(&self.pool));
-        Portion { pool, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
+        let account = Cow::Owned(Arc::clone(&self.account));
+        let of_route = self.of_route.as_ref().map(|it| Box::new(it.sibling()));
+        Portion { pool, account, size: 0, number: 0, of_route }
+    }
+
+    /// Moves all that the portion holds to a sibling.
+    pub fn detach(&mut self) -> Portion<'static> {
+        let mut sibling = self.sibling();
+        sibling.size = mem::take(&mut self.size);
+        sibling.number = mem::take(&mut self.number);
+        mem::swap(&mut sibling.of_route, &mut self.of_route);
+        sibling
+    }
+
+    /// Makes this empty portion and its later siblings count for the pool of a route too.
+    pub(super) fn count_for(&mut self, route: &ResourcePool) {
+        self.of_route = Some(Box::new(route.portion(&self.account).sibling()));
     }
 
     /// Reserves `bytes` for a value that the caller can recreate.
@@ -195,14 +230,39 @@ impl Portion<'_> {
         None
     }
 
-    fn try_reserve(&mut self, bytes: usize) -> bool {
-        let total = self.pool.0.lock().total;
-        let wanted = (bytes as u64).min(total).saturating_sub(self.size);
-        wanted == 0 || self.take(wanted).is_ok()
+    /// Like [`Self::reserve`], but returns `false` instead of waiting.
+    pub(super) fn try_reserve(&mut self, bytes: usize) -> bool {
+        let grow = |portion: &mut Portion<'_>| {
+            let total = portion.pool.0.lock().total;
+            match (bytes as u64).min(total).saturating_sub(portion.size) {
+                0 => Ok(()),
+                wanted => portion.take_own(wanted),
+            }
+        };
+        self.in_both(grow).is_ok()
     }
 
     /// Acquires `wanted` more units without waiting.
     pub fn take(&mut self, wanted: u64) -> Result<(), Exhausted> {
+        self.in_both(|portion| portion.take_own(wanted))
+    }
+
+    /// Grows the portion in its route's pool and in its own, or in neither.
+    fn in_both(
+        &mut self,
+        grow: impl Fn(&mut Portion<'_>) -> Result<(), Exhausted>,
+    ) -> Result<(), Exhausted> {
+        let Some(of_route) = self.of_route.as_deref_mut() else { return grow(self) };
+        let before = of_route.size;
+        grow(of_route)?;
+        let grown = grow(self);
+        if let (Err(_), Some(of_route)) = (grown, &mut self.of_route) {
+            of_route.shrink_to(before);
+        }
+        grown
+    }
+
+    fn take_own(&mut self, wanted: u64) -> Result<(), Exhausted> {
         let mut state = self.pool.0.lock();
         if !is_fair(state.held(&self.account), wanted, state.free) {
             let is_full = wanted > state.free;
@@ -217,6 +277,13 @@ impl Portion<'_> {
     ///
     /// The amount is capped at the pool's size. A body is rejected before it grows that large.
     pub async fn reserve(&mut self, bytes: usize) {
+        if let Some(of_route) = &mut self.of_route {
+            of_route.reserve_own(bytes).await;
+        }
+        self.reserve_own(bytes).await;
+    }
+
+    async fn reserve_own(&mut self, bytes: usize) {
         let Some((position, wanted, is_granted)) = self.take_or_queue(bytes) else { return };
         let _waiting = WaitGuard { portion: self, position, wanted };
         // The sender is never dropped before it sends.
@@ -253,13 +320,22 @@ impl Portion<'_> {
 
     /// Releases everything that the portion holds.
     pub fn clear(&mut self) {
-        if self.size == 0 {
+        self.shrink_to(0);
+    }
+
+    /// Releases what the portion holds beyond `size`.
+    pub fn shrink_to(&mut self, size: u64) {
+        if let Some(of_route) = &mut self.of_route {
+            of_route.shrink_to(size);
+        }
+        let released = self.size.saturating_sub(size);
+        if released == 0 {
             return;
         }
         let mut state = self.pool.0.lock();
-        state.free += self.size;
-        state.count(&self.account, |held| held - self.size);
-        self.size = 0;
+        state.free += released;
+        state.count(&self.account, |held| held - released);
+        self.size = size;
         if state.is_ahead(self) {
             state.ahead.remove(&self.account.address);
         }

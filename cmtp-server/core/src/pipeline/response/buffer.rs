@@ -48,6 +48,8 @@ pub(super) struct MessageBuffer {
     pub(super) is_rejected: bool,
     /// Set once the request is masked.
     pub(super) masking: Option<Box<Masking>>,
+    /// Whether the journal has masked a layer after the origin.
+    has_masked_response: bool,
     /// The number of the first layer that is not journalled yet.
     pub(super) first_unrecorded: u32,
     after_dispatch: Option<Box<RewindPoint>>,
@@ -120,6 +122,7 @@ impl MessageBuffer {
             withholds_origin_body: false,
             is_rejected: false,
             masking: None,
+            has_masked_response: false,
             first_unrecorded: 0,
             links: None,
             seal: None,
@@ -367,9 +370,16 @@ impl MessageBuffer {
         self.unrecorded = self.frames.len();
         self.first_unrecorded = self.chain.length();
         self.cores.clear();
+        self.has_masked_response |= self.masked().iter().any(|it| it.layer > 0);
         self.masking.iter_mut().for_each(|it| it.frames.clear());
         // Replace the buffer, so that an idle call does not retain the memory of its largest piece.
         self.own_copy.iter_mut().for_each(|copy| *copy = BytesMut::new());
+    }
+
+    /// Returns whether the journal has all layers after the origin as the caller gets them.
+    pub(super) const fn stores_whole_response(&self) -> bool {
+        let is_withheld = self.withheld.secrets || self.withheld.has_response(self.status.0);
+        !is_withheld && !self.withholds_bodies && !self.has_masked_response
     }
 
     /// Saves the position after a journalled intent as the point to rewind to.
