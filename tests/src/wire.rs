@@ -93,8 +93,22 @@ impl Wire {
     /// # Panics
     /// If the node violates chapter 9.
     pub async fn connect_from(from: IpAddr, node: &Node) -> Self {
+        Self::bound_to(from, node, keeping_alive()).await
+    }
+
+    /// Like [`Wire::connect_from`], but each stream takes only 16 KiB more than was read.
+    ///
+    /// # Panics
+    /// If the node violates chapter 9.
+    pub async fn slow_from(from: IpAddr, node: &Node) -> Self {
+        let mut transport = keeping_alive();
+        transport.stream_receive_window(16_384_u32.into());
+        Self::bound_to(from, node, transport).await
+    }
+
+    async fn bound_to(from: IpAddr, node: &Node, transport: TransportConfig) -> Self {
         let endpoint = Endpoint::client(SocketAddr::from((from, 0))).expect("a socket");
-        let config = client_config(&[binding::ALPN], keeping_alive());
+        let config = client_config(&[binding::ALPN], transport);
         let address = node.address.parse().expect("an address");
         let dialled = endpoint.connect_with(config, address, "cmtp.invalid").expect("a dial").await;
         Self::over(endpoint, dialled.expect("a connection")).await

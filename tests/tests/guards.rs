@@ -2,6 +2,7 @@
 
 mod admission;
 mod client;
+mod crowds;
 mod doors;
 mod fields;
 mod listings;

@@ -126,18 +126,18 @@ async fn an_address_leaves_request_slots_for_others() {
 #[tokio::test]
 async fn unread_responses_leave_memory_for_others() {
     // [LIM-10]
-    let limits = "answer-memory-max = 400000\nconnection-window = 16384\nstranger-window = 16384";
+    let limits = "answer-memory-max = 800000\nconnection-window = 16384\nstranger-window = 16384";
     let scene = Scene::new(&format!("[limits]\n{limits}\nanswer-timeout-ms = 20000"));
     let mut held = Vec::new();
     for _ in 0..8 {
         let greedy = scene.greedy().await;
-        let (send, recv) = scene.begin(&greedy, &scene.echoed(&greedy, 50_000)).await;
+        let (send, recv) = scene.begin(&greedy, &scene.echoed(&greedy, 100_000)).await;
         // The node has received the whole request.
         assert_eq!(send.stopped().await, Ok(None));
         held.push((greedy, send, recv));
     }
     let other = scene.from(fresh_address()).await;
-    assert_eq!(scene.echo(&other, 50_000).await.status(), Status::OK);
+    assert_eq!(scene.echo(&other, 100_000).await.status(), Status::OK);
     // The memory was not freed by a timeout.
     let (_, _, first) = &mut held[0];
     assert!(first.received_reset().now_or_never().is_none());
