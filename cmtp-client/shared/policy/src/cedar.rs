@@ -18,6 +18,7 @@ use crate::cased::CasedResource;
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
 use crate::exact::exact_resources;
+use crate::index::{Index, Subset};
 use crate::question::{Action, Decision, Input};
 use crate::spelling;
 use crate::subject::Subject;
@@ -30,7 +31,8 @@ pub(crate) struct Evaluator {
 
 #[derive(Debug)]
 struct EvaluatorInner {
-    policies: PolicySet,
+    policies: Vec<Policy>,
+    index: Index,
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
     resources_by_id: HashMap<String, Vec<String>>,
@@ -53,8 +55,7 @@ struct EvaluatorInner {
 /// A policy that names groups.
 #[derive(Debug)]
 struct GroupPolicy {
-    /// A set with only this policy.
-    alone: PolicySet,
+    alone: Subset,
     id: String,
     is_forbid: bool,
     groups: BTreeSet<String>,
@@ -76,6 +77,7 @@ impl Evaluator {
         let actions = Opcode::ALL.iter().filter_map(|opcode| opcode.action());
         let inner = EvaluatorInner {
             policies: builder.policies,
+            index: builder.index,
             ids: builder.ids,
             resources: builder.resources,
             resources_by_id: builder.resources_by_id,
@@ -99,11 +101,10 @@ impl Evaluator {
 
     pub(crate) fn decide(&self, input: &Input<'_>) -> Decision {
         // Deny a request that can't be expressed in Cedar.
-        let Some(response) = self.inner.authorize(input, &self.inner.policies) else {
+        let Some(mut decision) = self.inner.authorize(input, self.inner.applicable(input)) else {
             return Decision { is_allowed: false, policies: Vec::new() };
         };
-        let mut decision = self.inner.decision(&response);
-        if decision.is_forbidden() {
+        if decision.is_forbidden() || !input.subject.has_uncertain_groups() {
             return decision;
         }
         let mut forbids = Vec::new();
@@ -130,6 +131,12 @@ impl Evaluator {
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &str> {
         self.inner.resources.iter().map(String::as_str)
+    }
+
+    pub(crate) fn resources_for(&self, principal: &str, subject: &Subject) -> BTreeSet<&str> {
+        let positions = self.inner.index.of_principal(principal, subject).into_iter();
+        let resources = positions.flat_map(|it| self.resources_of(self.inner.policy_at(it).0));
+        resources.map(String::as_str).collect()
     }
 
     pub(crate) fn resources_of(&self, id: &str) -> &[String] {
@@ -174,7 +181,13 @@ impl Evaluator {
 }
 
 impl EvaluatorInner {
-    fn authorize(&self, input: &Input<'_>, policies: &PolicySet) -> Option<Response> {
+    /// Returns the policies whose scope can match.
+    fn applicable(&self, input: &Input<'_>) -> Vec<&Subset> {
+        self.index.of_request(input.principal, input.subject, &PolicyName::of(input.target))
+    }
+
+    /// Evaluates `subsets` as one set.
+    fn authorize(&self, input: &Input<'_>, subsets: Vec<&Subset>) -> Option<Decision> {
         let principal = self.persona(input.principal, input.subject)?;
         let resource = self.resource(&PolicyName::of(input.target))?;
         let action = self.actions.get(Action::of(input.target).name())?.clone();
@@ -182,7 +195,22 @@ impl EvaluatorInner {
         let context = Context::from_pairs([("granted".to_owned(), granted)]).ok()?;
         let request = Request::new(principal.uid(), action, resource.uid(), context, None).ok()?;
         let entities = Entities::from_entities([principal, resource], None).ok()?;
-        Some(self.authorizer.is_authorized(&request, policies, &entities))
+        let mut permits = BTreeSet::new();
+        let mut forbids = BTreeSet::new();
+        for subset in subsets {
+            let policies = subset.built(|position| self.policy_at(position))?;
+            let part = self.decision(&self.authorizer.is_authorized(&request, policies, &entities));
+            let ids = if part.is_allowed { &mut permits } else { &mut forbids };
+            ids.extend(part.policies);
+        }
+        let is_allowed = forbids.is_empty() && !permits.is_empty();
+        let ids = if is_allowed { permits } else { forbids };
+        Some(Decision { is_allowed, policies: ids.into_iter().collect() })
+    }
+
+    fn policy_at(&self, position: usize) -> (&str, &Policy) {
+        let policy = &self.policies[position];
+        (policy.id().as_ref(), policy)
     }
 
     /// [POL-21] Returns whether some of the subject's uncertain groups would satisfy a `forbid`, or keep a
@@ -199,8 +227,9 @@ impl EvaluatorInner {
             let selected =
                 uncertain.iter().enumerate().filter(|(bit, _)| selection & (1 << bit) != 0);
             subject.groups.extend(selected.map(|(_, group)| (*group).clone()));
-            let response = self.authorize(&Input { subject: &subject, ..*input }, &policy.alone);
-            response.is_none_or(|it| self.decision(&it).policies.is_empty() != policy.is_forbid)
+            let input = Input { subject: &subject, ..*input };
+            let decision = self.authorize(&input, vec![&policy.alone]);
+            decision.is_none_or(|it| it.policies.is_empty() != policy.is_forbid)
         })
     }
 
@@ -238,7 +267,8 @@ impl EvaluatorInner {
 /// A policy set under construction.
 #[derive(Default)]
 struct SetBuilder {
-    policies: PolicySet,
+    policies: Vec<Policy>,
+    index: Index,
     ids: BTreeSet<String>,
     /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
@@ -278,8 +308,7 @@ impl SetBuilder {
                 return Err(library("a policy has no number"));
             };
             let policy = self.assign_id(file, index, policy)?;
-            named.add(policy.clone()).map_err(library)?;
-            self.policies.add(policy).map_err(library)?;
+            named.add(policy).map_err(library)?;
         }
         // [POL-4] A node MUST reject a set that does not pass strict validation.
         let result = validator.validate(&named, ValidationMode::Strict);
@@ -296,8 +325,10 @@ impl SetBuilder {
         for (position, policy) in policies {
             self.check_spelling(file, policy, text, position)?;
             self.action_warnings.extend(action_warnings(policy));
-            self.group_policies.extend(group_policy(policy)?);
+            self.group_policies.extend(group_policy(policy, self.policies.len()));
             self.permitted.extend(permitted_did(policy));
+            self.index.add(self.policies.len(), policy);
+            self.policies.push(policy.clone());
         }
         Ok(())
     }
@@ -384,16 +415,16 @@ impl SetBuilder {
     }
 }
 
-fn group_policy(policy: &Policy) -> Result<Option<GroupPolicy>, PolicyError> {
+fn group_policy(policy: &Policy, position: usize) -> Option<GroupPolicy> {
     let literals = policy.entity_literals();
     let groups = literals.iter().filter(|uid| uid.type_name().basename() == "Group");
     let groups = BTreeSet::from_iter(groups.map(|uid| uid.id().unescaped().to_owned()));
     if groups.is_empty() {
-        return Ok(None);
+        return None;
     }
-    let alone = PolicySet::from_policies([policy.clone()]).map_err(library)?;
+    let alone = Subset::of_one(position);
     let id = AsRef::<str>::as_ref(policy.id()).to_owned();
-    Ok(Some(GroupPolicy { alone, id, is_forbid: policy.effect() == Effect::Forbid, groups }))
+    Some(GroupPolicy { alone, id, is_forbid: policy.effect() == Effect::Forbid, groups })
 }
 
 /// [DOR-2] `@door` MUST name an API, and be on a `permit` for one DID.
@@ -454,3 +485,7 @@ const DOOR_FIX: &str = "write @door(\"API\") permit (principal == Persona::\"DID
 const UNCERTAIN_MAX: usize = 8;
 /// Maximum number of characters of a source line in an error.
 const EXCERPT_MAX: usize = 80;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests;

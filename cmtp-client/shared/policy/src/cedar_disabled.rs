@@ -1,11 +1,14 @@
 //! Stub for builds without Cedar. It evaluates nothing and rejects any policy file.
 
+use std::collections::BTreeSet;
+
 use cmtp_codec::{PolicyFiles, PublicKey};
 
 use crate::cased::CasedResource;
 use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
 use crate::question::{Decision, Input};
+use crate::subject::Subject;
 
 /// An evaluator that can't be constructed.
 #[derive(Clone, Debug)]
@@ -26,6 +29,10 @@ impl Evaluator {
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
+    }
+
+    pub(crate) fn resources_for(&self, _principal: &str, _subject: &Subject) -> BTreeSet<&str> {
+        match *self {}
     }
 
     pub(crate) fn resources_of(&self, _id: &str) -> &[String] {

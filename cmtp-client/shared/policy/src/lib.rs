@@ -21,6 +21,8 @@ mod door;
 mod error;
 #[cfg(feature = "cedar")]
 mod exact;
+#[cfg(feature = "cedar")]
+mod index;
 mod question;
 mod readings;
 mod representatives;
@@ -31,6 +33,7 @@ mod subject;
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use cmtp_codec::{Digest, Fqmn, PolicyFiles, PublicKey};
@@ -129,6 +132,13 @@ impl Policies {
     /// Targets and target prefixes that the policies name, in ascending order.
     pub fn resources(&self) -> impl Iterator<Item = &str> {
         self.evaluator.iter().flat_map(Evaluator::resources)
+    }
+
+    /// Like [`Self::resources`], but without the policies whose scope names another principal or group.
+    pub fn resources_for(&self, persona: &PublicKey, subject: &Subject) -> BTreeSet<&str> {
+        let resources =
+            self.evaluator.as_ref().map(|it| it.resources_for(&persona.to_string(), subject));
+        resources.unwrap_or_default()
     }
 
     /// The targets that a policy names without those below them, as with `==`, each after that policy's id.

@@ -69,6 +69,14 @@ impl Subject {
         character.is_whitespace() || matches!(character, ',' | ';' | '|')
     }
 
+    /// Returns whether [`Self::is_uncertain`] can hold for any group.
+    #[cfg(feature = "cedar")]
+    pub(crate) fn has_uncertain_groups(&self) -> bool {
+        [binding::GROUPS_MISSING, binding::GROUPS_JOINED]
+            .iter()
+            .any(|it| self.attributes.contains_key(*it))
+    }
+
     /// [ISS-29] [ISS-30] Returns whether a provider's token has left it open whether the subject is in `group`.
     #[cfg_attr(not(feature = "cedar"), expect(dead_code, reason = "only Cedar reads it"))]
     pub(crate) fn is_uncertain(&self, group: &str) -> bool {

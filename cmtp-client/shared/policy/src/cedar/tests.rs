@@ -1,0 +1,120 @@
+//! Tests that the shortcuts change no decision, and that they save work.
+
+use cmtp_codec::Fqmn;
+
+use super::*;
+use crate::question::GrantedBy;
+
+/// A sequence of choices that depends only on its seed.
+struct Dice(Digest);
+
+impl Dice {
+    fn pick<'a>(&mut self, choices: &[&'a str]) -> &'a str {
+        self.0 = Digest::of(&self.0.0);
+        choices[usize::from(self.0.0[0]) % choices.len()]
+    }
+
+    fn policy(&mut self) -> String {
+        let effect = self.pick(&["permit", "permit", "permit", "forbid"]);
+        let principal = self.pick(&[
+            "",
+            "is Persona",
+            r#"== Persona::"c/a""#,
+            r#"== Persona::"c/b""#,
+            r#"in Persona::"c/a""#,
+            r#"in Group::"c/a""#,
+            r#"in Group::"""#,
+            r#"is Persona in Group::"g""#,
+        ]);
+        let action = self.pick(&["", r#"== Action::"read""#, r#"in [Action::"write"]"#]);
+        let resource = self.pick(&[
+            "",
+            "is Fqmn",
+            r#"in Fqmn::"0xS""#,
+            r#"in Fqmn::"0xS:a""#,
+            r#"== Fqmn::"0xS:a""#,
+            r#"in Fqmn::"0xSW:a""#,
+            r#"in Fqmn::"0xS:a:b""#,
+            r#"is Fqmn in Fqmn::"0xS:b""#,
+        ]);
+        let condition = self.pick(&[
+            "",
+            "",
+            "",
+            r#"when { resource in Fqmn::"0xS:a:b" }"#,
+            r#"unless { principal in Group::"g" }"#,
+            r#"when { principal.hasTag("; \" //") || principal == Persona::"c/b" }"#,
+            "when { 9223372036854775807 + 1 == 0 }",
+        ]);
+        format!(
+            "{effect} (principal {principal}, action {action}, resource {resource}) {condition};"
+        )
+    }
+}
+
+fn evaluator(text: &str) -> Evaluator {
+    let mut files = PolicyFiles::default();
+    files.insert("a.cedar", text.to_owned()).unwrap();
+    Evaluator::of(&files).unwrap().unwrap()
+}
+
+fn customers(count: usize) -> String {
+    let permit = |it| {
+        format!(
+            "permit (principal == Persona::\"c/{it}\", action, resource in Fqmn::\"0xS:c:{it}\");\n"
+        )
+    };
+    (0..count).map(permit).collect()
+}
+
+/// Compares the decisions of `evaluator` with those of one Cedar set that has all policies in `text`.
+fn assert_decides_like_cedar(evaluator: &Evaluator, text: &str) {
+    let parsed = PolicySet::from_str(text).unwrap();
+    let rename =
+        |it: &Policy| it.new_id(PolicyId::new(it.id().to_string().replace("policy", "a#")));
+    let all = PolicySet::from_policies(parsed.policies().map(rename)).unwrap();
+    let inner = &evaluator.inner;
+    for (principal, groups) in [("c/a", &[][..]), ("c/b", &["c/a"]), ("c/a", &["c/a", "g"])] {
+        let groups = groups.iter().map(|it| (*it).to_owned()).collect();
+        let subject = &Subject { groups, ..Subject::default() };
+        for target in ["0xS:a", "0xSW:a:b", "0xS:a:b:c", "0xS:ab", "0xSW:b", "0xE:a"] {
+            let target = &Fqmn::parse(target).unwrap();
+            let persona = inner.persona(principal, subject).unwrap();
+            let resource = inner.resource(&PolicyName::of(target)).unwrap();
+            let action = inner.actions[Action::of(target).name()].clone();
+            let request =
+                Request::new(persona.uid(), action, resource.uid(), Context::empty(), None);
+            let entities = Entities::from_entities([persona, resource], None).unwrap();
+            let response = inner.authorizer.is_authorized(&request.unwrap(), &all, &entities);
+            let input = Input { principal, subject, granted: GrantedBy::Session, target };
+            assert_eq!(
+                evaluator.decide(&input),
+                inner.decision(&response),
+                "{principal} {subject:?} {target:?}\n{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_index_changes_no_decision() {
+    // [POL-1] [POL-3] [POL-8]
+    for seed in 0..60_u8 {
+        let mut dice = Dice(Digest::of(&[seed]));
+        let text: String = (0..seed % 12).map(|_| dice.policy()).collect();
+        assert_decides_like_cedar(&evaluator(&text), &text);
+    }
+}
+
+#[test]
+fn other_customers_cost_no_evaluation() {
+    let evaluator = evaluator(&customers(100));
+    let subject = &Subject::default();
+    for (target, expected) in [("0xS:c:7:orders", 1), ("0xS:c:8:orders", 0)] {
+        let target = &Fqmn::parse(target).unwrap();
+        let input = Input { principal: "c/7", subject, granted: GrantedBy::Session, target };
+        let subsets = evaluator.inner.applicable(&input);
+        assert_eq!(subsets.iter().map(|it| it.positions.len()).sum::<usize>(), expected);
+    }
+    assert_eq!(evaluator.resources_for("c/7", subject), BTreeSet::from(["0xS:c:7"]));
+}
