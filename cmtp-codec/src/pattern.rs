@@ -47,6 +47,11 @@ impl Pattern {
         Ok(Self { text: text.to_owned(), opcode, has_wildcard })
     }
 
+    /// Returns the pattern as text.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
     /// Returns the first opcode, which is always a read form.
     pub const fn opcode(&self) -> Opcode {
         self.opcode

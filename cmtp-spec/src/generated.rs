@@ -1254,6 +1254,8 @@ pub mod binding {
     pub const SESSION_LIST: &str = "0xI:session:list";
     /// Target that lists what the caller may call.
     pub const SESSION_TARGETS: &str = "0xI:session:targets";
+    /// Literal field of a request for that list: the only service that the caller needs.
+    pub const LISTED_SERVICE: &str = "listed-service";
     /// Literal field with the signature of a handshake message, 64 bytes.
     pub const SESSION_SIGNATURE: &str = "session-signature";
     /// Literal field with the node's handshake state, which the client sends back.

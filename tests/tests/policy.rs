@@ -233,6 +233,44 @@ async fn listing_shows_only_targets_the_caller_may_call() {
 }
 
 #[tokio::test]
+async fn a_listing_tries_only_the_callers_policies_and_the_requested_service() {
+    // [SES-21] [SES-24] A list tries 1,000 resources, and the other customers' would come first.
+    let own = key().public();
+    let permit = |name| {
+        format!("permit (principal == Persona::\"{own}\", action, resource in Fqmn::\"{name}\");\n")
+    };
+    let scene =
+        Scene::new(&(customers(1_001) + &permit("0xS:0x001:z") + &permit("0xS:echo"))).await;
+    let listed = async |service: Option<&'static str>| {
+        let mut origin = scene.wire.origin(&key(), "0xI:session:targets");
+        if let Some(service) = service {
+            origin = origin.with_public(Field::new("listed-service", service).unwrap());
+        }
+        let auth = scene.wire.auth(&scene.token, &key());
+        let answer = scene.wire.exchange(&[auth], &signed(origin, &key())).await.answer();
+        let list: Value = serde_json::from_slice(answer.last().data().unwrap()).unwrap();
+        let targets = list["targets"].as_array().unwrap().iter();
+        Vec::from_iter(targets.map(|it| it["target"].as_str().unwrap().to_owned()))
+    };
+    assert_eq!(listed(Some("0x001")).await, ["0xS:0x001:z", "0xSW:0x001:z"]);
+    let all = listed(None).await;
+    assert!(
+        ["0xS:echo", "0xS:0x001:z"].iter().all(|it| all.contains(&(*it).to_owned())),
+        "{all:?}"
+    );
+}
+
+/// Returns one policy for each of `count` customers.
+fn customers(count: usize) -> String {
+    let permit = |it| {
+        format!(
+            "permit (principal == Persona::\"c/{it}\", action, resource in Fqmn::\"0xS:0x001:{it}\");\n"
+        )
+    };
+    (0..count).map(permit).collect()
+}
+
+#[tokio::test]
 async fn explain_agrees_with_the_node() {
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     for target in ["0xS:echo", "0xSW:0x002:color", "0xS:0x001:color", "0xI:log:checkpoint"] {

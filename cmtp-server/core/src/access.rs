@@ -76,8 +76,7 @@ impl Iam {
     /// The requested target comes first, followed by the targets that it resolved to.
     pub(crate) fn admits(&self, token: &Token, targets: &[Fqmn]) -> bool {
         let policy_caller = self.policy_caller(token, &self.policies.get());
-        let access = Access { token, policy_caller: &policy_caller };
-        access.covers(targets) && targets.iter().all(|it| access.check_policies(it).is_ok())
+        Access { token, policy_caller: &policy_caller }.admits(targets)
     }
 }
 

@@ -34,6 +34,11 @@ impl Access<'_> {
         if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
     }
 
+    /// Like [`Self::covers`], and the policies must permit each target too.
+    pub(crate) fn admits(self, targets: &[Fqmn]) -> bool {
+        self.covers(targets) && targets.iter().all(|it| self.policy_caller.decide(it).is_allowed)
+    }
+
     /// Whether a `forbid` policy matches the target.
     pub(crate) fn is_forbidden(self, target: &Fqmn) -> bool {
         self.policy_caller.decide(target).is_forbidden()

@@ -2,6 +2,7 @@
 //!
 //! See `cmtp-spec/spec/22-sessions.md`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use cmtp_codec::http::RouteDescription;
@@ -12,9 +13,11 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Status, Step, binding, limits};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::access::Iam;
 use crate::access::peers::Peer;
+use crate::access::rule::Access;
 use crate::access::token::Token;
 use crate::config::spelled;
 use crate::pipeline::admitted::Admitted;
@@ -36,16 +39,20 @@ pub(crate) struct Callable {
 }
 
 /// A pattern that is listed if a request for it would be admitted and routed.
+#[derive(Clone)]
 struct Candidate<'a> {
-    pattern: Pattern,
+    pattern: Cow<'a, Pattern>,
     is_write: bool,
+    /// Whether it means the targets below it, unless it is served itself.
+    is_prefix: bool,
     /// The target that the candidate resolves to, if it is a name.
     resolves_to: Option<&'a Fqmn>,
 }
 
 /// Responds with the list of targets that the caller may call.
 pub(super) async fn list_callables(
-    &Targets { live, iam, credentials, admitted, .. }: &Targets<'_>,
+    &Targets { iam, credentials, admitted, .. }: &Targets<'_>,
+    live: Arc<LiveConfig>,
     response: &mut ResponseBuilder<'_>,
 ) -> Result<(), Fault> {
     let args = arguments(response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
@@ -54,12 +61,22 @@ pub(super) async fn list_callables(
     {
         return list_removed(iam, admitted, known, response).await;
     }
-    let token = &admitted.token;
-    let found = permitted(live, iam, token, candidates(live, iam, token));
-    let mut callables = describe(&found);
+    let service = response.origin.literal(binding::LISTED_SERVICE).map(str::to_owned);
+    let config = Arc::clone(&live);
+    let token = Arc::clone(&admitted.token);
+    let policy_caller = admitted.policy_caller.clone();
+    // The work grows with the configuration, and this thread serves other callers.
+    let turn = LISTINGS.acquire().await.map_err(|_closed| Fault::Internal)?;
+    let listing = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        let access = Access { token: &token, policy_caller: &policy_caller };
+        let found = permitted(&config, access, candidates(&config, access, service.as_deref()));
+        (describe(&found), gateway_routes(&found, |target| policy_caller.is_door(target)))
+    });
+    let (mut callables, routes) = listing.await.map_err(|_panicked| Fault::Internal)?;
     // A gateway needs only the routes, and its calls wait for them.
     if args != ["http"] {
-        add_discovered(&mut callables, live, iam, admitted).await;
+        add_discovered(&mut callables, &live, admitted).await;
     }
     let mut list = json!({ "targets": callables });
     let is_open =
@@ -71,7 +88,6 @@ pub(super) async fn list_callables(
     }
     // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
     if args == ["http"] {
-        let routes = gateway_routes(&found, |target| admitted.policy_caller.is_door(target));
         if routes.iter().any(|route| route.door) {
             credentials.mark_door(admitted.caller, iam);
         }
@@ -83,14 +99,14 @@ pub(super) async fn list_callables(
 
 /// [NAT-75] Appends the targets that services announce and the caller may call, even if a listed pattern
 /// includes them. They come last, so that no service can displace another target.
-async fn add_discovered(list: &mut Vec<Callable>, live: &LiveConfig, iam: &Iam, by: &Admitted) {
+async fn add_discovered(list: &mut Vec<Callable>, live: &LiveConfig, by: &Admitted) {
     let Some(survey) = &live.routes.survey else { return };
     let announced = survey().await;
     let access = by.access();
     for service in live.routes.apis() {
         for Discovered { pattern, is_write, about } in service.planner.discover(&announced) {
-            let candidate = Candidate { pattern, is_write, resolves_to: None };
-            let Some(route) = route_for(live, iam, &by.token, &candidate) else { continue };
+            let candidate = Candidate::new(Cow::Owned(pattern), is_write);
+            let Some(route) = route_for(live, access, &candidate) else { continue };
             let is_forbidden = candidate.example().is_some_and(|it| {
                 Readings::of_target(&it)
                     .is_some_and(|all| access.check_readings(&it, &all).is_err())
@@ -160,14 +176,13 @@ fn gateway_routes(
 /// Returns the callable candidates, except those that an earlier, wider one includes.
 fn permitted<'a>(
     live: &'a LiveConfig,
-    iam: &Iam,
-    token: &Token,
+    access: Access<'_>,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
 ) -> Vec<(Candidate<'a>, &'a Route)> {
     // [SES-21] A node MUST list the targets that are in scope, permitted, and routed or named.
     let mut found: Vec<(Candidate<'_>, &Route)> = Vec::new();
-    for candidate in candidates {
-        let Some(route) = route_for(live, iam, token, &candidate) else { continue };
+    for candidate in candidates.into_iter().filter_map(|it| it.widened(live)) {
+        let Some(route) = route_for(live, access, &candidate) else { continue };
         let is_known = found.iter().any(|(other, of)| {
             std::ptr::eq(*of, route)
                 && other.is_write == candidate.is_write
@@ -183,48 +198,41 @@ fn permitted<'a>(
     found
 }
 
-/// Returns the names, the routes, and the patterns that the scope and the policies mention.
+/// Returns the names, the routes, and the patterns that the scope and the caller's policies mention.
 ///
 /// The last two matter if a route is wider than they are. Wide patterns precede those they include.
 fn candidates<'a>(
     live: &'a LiveConfig,
-    iam: &Iam,
-    token: &Token,
-) -> impl Iterator<Item = Candidate<'a>> + use<'a> {
-    let names = live.names.configured().iter().map(|(name, resolves_to)| {
-        let name = format!("0xR:{name}");
-        (if serves(live, resolves_to) { name } else { name + TAIL }, false, Some(resolves_to))
-    });
-    let routes = live.routes.patterns().map(|(it, is_write)| (it.to_string(), is_write, None));
-    let scope = |patterns: &[Pattern], is_write| {
-        let patterns = patterns.iter().map(move |it| (it.to_string(), is_write, None));
-        patterns.collect::<Vec<_>>()
+    access: Access<'a>,
+    service: Option<&str>,
+) -> Vec<Candidate<'a>> {
+    // [SES-24] A node MAY omit the targets of other services.
+    let is_wanted = |text: &str| {
+        let pair = service.zip(text.split(':').nth(1));
+        pair.is_none_or(|(service, own)| own == service || own.starts_with('*'))
     };
-    let scopes = [scope(token.scope().read(), false), scope(token.scope().write(), true)];
-    let policies = iam.policies.get();
-    let named = policies.policies().resources().flat_map(|name| {
-        let is_served = Fqmn::parse_target(name).is_ok_and(|it| serves(live, &it));
-        let text = if is_served { name.to_owned() } else { name.to_owned() + TAIL };
-        [false, true].map(|is_write| (text.clone(), is_write, None))
+    let names = live.names.configured().iter().filter_map(|(name, resolves_to)| {
+        Some(Candidate {
+            resolves_to: Some(resolves_to),
+            ..Candidate::prefix(&format!("0xR:{name}"))?
+        })
     });
-    let named: Vec<_> = named.take(2 * limits::TARGETS_LISTED_MAX as usize).collect();
-    let all = names.chain(routes).chain(scopes.into_iter().flatten()).chain(named);
-    all.filter_map(|(text, is_write, resolves_to)| {
-        let pattern = Pattern::parse(&text).ok()?;
-        Some(Candidate { pattern, is_write, resolves_to })
-    })
-}
-
-/// Whether `target` itself is served, as opposed to only the targets below it.
-fn serves(live: &LiveConfig, target: &Fqmn) -> bool {
-    missing(live, target).is_none()
+    let reads = access.token.scope().read().iter().map(|it| (it, false));
+    let writes = access.token.scope().write().iter().map(|it| (it, true));
+    let patterns = live.routes.patterns().chain(reads).chain(writes);
+    let patterns = patterns.map(|(it, is_write)| Candidate::new(Cow::Borrowed(it), is_write));
+    let caller = access.policy_caller;
+    let named = caller.policies.policies().resources_for(&caller.principal, &caller.subject);
+    let named = named.into_iter().filter(|it| is_wanted(it));
+    let named = named.take(limits::TARGETS_LISTED_MAX as usize).filter_map(Candidate::prefix);
+    let named = named.flat_map(|it| [it.clone(), Candidate { is_write: true, ..it }]);
+    names.chain(patterns).filter(|it| is_wanted(it.pattern.as_str())).chain(named).collect()
 }
 
 /// Returns the route that would serve `candidate`, if the caller may call it.
 fn route_for<'a>(
     live: &'a LiveConfig,
-    iam: &Iam,
-    token: &Token,
+    access: Access<'_>,
     candidate: &Candidate<'_>,
 ) -> Option<&'a Route> {
     let mut targets = vec![candidate.example()?];
@@ -232,15 +240,38 @@ fn route_for<'a>(
     while let Some(resolved) = live.names.resolve(targets.last()?, &mut seen).ok()? {
         targets.push(resolved);
     }
-    let route = live.routes.find(targets.last()?)?;
-    // A pattern wider than the route covers unserved targets. The route is a candidate of its own.
-    if candidate.resolves_to.is_none() && !route.serves_all(&candidate.pattern) {
+    // The search for a route takes longer than this check.
+    if !access.admits(&targets) {
         return None;
     }
-    iam.admits(token, &targets).then_some(route)
+    let route = live.routes.find(targets.last()?)?;
+    // A pattern wider than the route covers unserved targets. The route is a candidate of its own.
+    (candidate.resolves_to.is_some() || route.serves_all(&candidate.pattern)).then_some(route)
 }
 
-impl Candidate<'_> {
+impl<'a> Candidate<'a> {
+    const fn new(pattern: Cow<'a, Pattern>, is_write: bool) -> Self {
+        Self { pattern, is_write, is_prefix: false, resolves_to: None }
+    }
+
+    /// Returns the candidate for reads of a name or a policy's resource, which may be only an opcode.
+    fn prefix(text: &str) -> Option<Self> {
+        let is_prefix = text.contains(':');
+        let pattern = Pattern::parse(&format!("{text}{}", if is_prefix { "" } else { TAIL }));
+        Some(Self { is_prefix, ..Self::new(Cow::Owned(pattern.ok()?), false) })
+    }
+
+    /// Replaces a prefix that is not served with the targets below it.
+    fn widened(mut self, live: &LiveConfig) -> Option<Self> {
+        if self.is_prefix {
+            let own = Fqmn::parse_target(self.pattern.as_str()).ok();
+            if self.resolves_to.or(own.as_ref()).is_none_or(|it| missing(live, it).is_some()) {
+                self.pattern = Cow::Owned(Pattern::parse(&format!("{}{TAIL}", self.pattern)).ok()?);
+            }
+        }
+        Some(self)
+    }
+
     /// Returns one target that the pattern covers.
     fn example(&self) -> Option<Fqmn> {
         let text = self.spelled();
@@ -295,25 +326,37 @@ pub(crate) fn with_suggestion(
     token: &Token,
     target: &Fqmn,
 ) -> Refusal {
-    let (mut all, distance) = (Vec::from_iter(candidates(live, iam, token)), distance_to(target));
-    // Filter by spelling first. That is cheaper than evaluating policies, and callers can trigger
-    // this often.
-    let near = all.iter().filter(|it| distance(&it.spelled()).is_some());
-    let near: Vec<_> = near.map(|it| it.pattern.clone()).collect();
-    all.retain(|it| near.iter().any(|near| it.pattern.includes(near)));
-    if let Some(nearest) = nearest(&describe(&permitted(live, iam, token, all)), target) {
-        refusal.detail += &format!("; {} {nearest}?", binding::DETAIL_SUGGESTION);
+    let policy_caller = iam.policy_caller(token, &iam.policies.get());
+    let access = Access { token, policy_caller: &policy_caller };
+    let all = candidates(live, access, None);
+    // Whether a candidate is listed depends only on those that can include it.
+    let is_listed = |near: &&Candidate<'_>| {
+        let wider = all.iter().filter(|it| {
+            it.pattern.includes(&near.pattern)
+                || it.is_prefix && near.pattern.as_str().starts_with(it.pattern.as_str())
+        });
+        let listed = describe(&permitted(live, access, wider.cloned()));
+        listed.iter().any(|it| it.target == near.spelled())
+    };
+    if let Some(nearest) = similar(&all, target).into_iter().find(is_listed) {
+        refusal.detail += &format!("; {} {}?", binding::DETAIL_SUGGESTION, nearest.spelled());
     }
     refusal
 }
 
-/// Returns the closest callable with the same action. The opcode is ignored, as users often omit
-/// it.
-fn nearest<'a>(callables: &'a [Callable], target: &Fqmn) -> Option<&'a str> {
-    let (does, distance) = (target.opcode().action(), distance_to(target));
-    let alike = callables.iter().filter(|it| Some(it.does) == does);
-    let distances = alike.filter_map(|it| Some((distance(&it.target)?, &*it.target)));
-    distances.min().map(|(_, nearest)| nearest)
+/// Returns the closest candidates with the same action, in that order. The opcode is ignored, as users
+/// often omit it.
+fn similar<'a, 'c>(all: &'a [Candidate<'c>], target: &Fqmn) -> Vec<&'a Candidate<'c>> {
+    let distance = distance_to(target);
+    let alike = all.iter().filter(|it| it.is_write == target.is_write());
+    let mut near =
+        Vec::from_iter(alike.filter_map(|it| Some((distance(it.pattern.as_str())?, it))));
+    near.sort_by_key(|&(distance, it)| (distance, it.pattern.as_str()));
+    near.dedup_by_key(|&mut (_, it)| it.pattern.as_str());
+    let does = target.opcode().action();
+    let near = near.into_iter().map(|(_, it)| it);
+    let near = near.filter(|it| it.example().is_some_and(|it| it.opcode().action() == does));
+    near.take(SUGGESTIONS_TRIED).collect()
 }
 
 /// Returns a function that gives the edit distance from `target` to another target.
@@ -324,7 +367,7 @@ fn distance_to(target: &Fqmn) -> impl Fn(&str) -> Option<usize> {
     let wanted = resource(target.target()).unwrap_or_default();
     let letters = wanted.chars().count();
     move |other| {
-        let other = resource(other).filter(|it| !it.contains('*'))?;
+        let other = resource(Some(other).filter(|it| !it.contains('*'))?)?;
         let max_distance = letters / LETTERS_PER_EDIT;
         let is_as_long = other.chars().count().abs_diff(letters) <= max_distance;
         let distance = is_as_long.then(|| strsim::osa_distance(&other, &wanted))?;
@@ -336,22 +379,37 @@ fn distance_to(target: &Fqmn) -> impl Fn(&str) -> Option<usize> {
 const TAIL: &str = ":**";
 /// One typo is tolerated per this many letters.
 const LETTERS_PER_EDIT: usize = 4;
+/// Bounds the evaluations for one suggestion, which any caller can trigger often.
+const SUGGESTIONS_TRIED: usize = 16;
+/// Bounds the threads that make lists.
+static LISTINGS: Semaphore = Semaphore::const_new(2);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 
+    fn candidate(pattern: &str, is_write: bool) -> Candidate<'static> {
+        Candidate::new(Cow::Owned(Pattern::parse(pattern).unwrap()), is_write)
+    }
+
+    #[test]
+    fn a_suggestion_tries_few_of_many_similar_targets() {
+        let all =
+            Vec::from_iter((0..1_000).map(|it| candidate(&format!("0xS:service{it}"), false)));
+        let tried = similar(&all, &Fqmn::parse_target("0xS:servce517").unwrap());
+        assert_eq!(tried.len(), SUGGESTIONS_TRIED);
+        assert_eq!(tried[0].spelled(), "0xS:service517");
+    }
+
     #[test]
     fn a_suggestion_has_a_similar_spelling_and_the_same_action() {
-        let callable =
-            |target: &str, does| Callable { target: target.to_owned(), does, about: String::new() };
-        let callables = [
-            callable("0xR:greeter.mcom", "read"),
-            callable("0xS:echo", "read"),
-            callable("0xS:0x001:**", "read"),
-            callable("0xS:orders:create", "read"),
-            callable("0xSW:orders:delete", "write"),
+        let all = [
+            candidate("0xR:greeter.mcom", false),
+            candidate("0xS:echo", false),
+            candidate("0xS:0x001:**", false),
+            candidate("0xS:orders:create", false),
+            candidate("0xS:orders:delete", true),
         ];
         for (requested, expected) in [
             ("0xR:echo", Some("0xS:echo")),
@@ -364,7 +422,8 @@ mod tests {
             ("0xS:x", None),
         ] {
             let requested = Fqmn::parse_target(requested).unwrap();
-            assert_eq!(nearest(&callables, &requested), expected, "{}", requested.target());
+            let nearest = similar(&all, &requested).first().map(|it| it.spelled());
+            assert_eq!(nearest.as_deref(), expected, "{}", requested.target());
         }
     }
 }

@@ -119,7 +119,8 @@ impl Exchange<'_, '_> {
         }
         targets.resolved = resolved;
         if targets.last().target() == binding::SESSION_TARGETS {
-            return Box::pin(list_callables(&targets, &mut self.response)).await;
+            return Box::pin(list_callables(&targets, self.pipeline.live(), &mut self.response))
+                .await;
         }
 
         // Plan and authorize. Each check costs more than the one before it.

@@ -15,7 +15,7 @@ use cmtp_client::{
 };
 use cmtp_client_core::connection::channel::call_until_deadline;
 use cmtp_codec::log::Policy;
-use cmtp_codec::{LogInclusion, Replay, Verified};
+use cmtp_codec::{Fqmn, LogInclusion, Replay, Verified};
 use cmtp_spec::{Status, limits};
 use cmtp_view::Call as CallView;
 use tokio::time::{Instant, timeout};
@@ -87,7 +87,7 @@ impl Call {
         let (target, mut routes) = (context.state_request.target, Routes::default());
         let is_forwarded = context.state_request.is_forwarded;
         if pending.is_none() && !is_forwarded && Routes::are_needed(target, &self.fields) {
-            let response = self.list_routes(context).await?;
+            let response = self.list_routes(context, target).await?;
             match (Routes::read(&response), Rejection::of(&response)) {
                 (Some(listed), _) => routes = listed,
                 // Without a valid token the node journals nothing, but a pending file would have
@@ -131,9 +131,9 @@ impl Call {
         self.stream(context, streaming.begins_within(context.left())).await
     }
 
-    /// Requests the node's routes.
-    async fn list_routes(&self, context: &CallContext<'_>) -> Outcome<Answer> {
-        let request = self.with_validity(Routes::request()?, context.left());
+    /// Requests the node's routes for `target`.
+    async fn list_routes(&self, context: &CallContext<'_>, target: &Fqmn) -> Outcome<Answer> {
+        let request = self.with_validity(Routes::request(target)?, context.left());
         let call = async { self.send(context, &context.channel.prepare(request).await?).await };
         call.await.map_err(|error| failed(error).about(NOT_SENT.to_owned()))
     }

@@ -22,8 +22,12 @@ impl Routes {
             && fields.iter().filter_map(header_name).any(is_candidate)
     }
 
-    pub(super) fn request() -> anyhow::Result<Request> {
-        Ok(Request::new(Fqmn::parse(binding::SESSION_TARGETS)?.with_words(["http"])?))
+    /// [SES-24] Returns the request for the routes of the service that `target` belongs to.
+    pub(super) fn request(target: &Fqmn) -> anyhow::Result<Request> {
+        let service = target.target().split(':').nth(1).unwrap_or_default().to_owned();
+        let service = Field::new(binding::LISTED_SERVICE, service).map_err(|it| anyhow!("{it}"))?;
+        let list = Fqmn::parse(binding::SESSION_TARGETS)?.with_words(["http"])?;
+        Ok(Request::new(list).field(service))
     }
 
     /// Reads the response to [`Routes::request`]. Returns `None` if the node has rejected it.
