@@ -170,7 +170,8 @@ impl Https {
     /// # Errors
     /// If the policies exceed a limit.
     pub fn with_own_permits(config: &Config, policies: &Policies) -> Result<Policies, PolicyError> {
-        Policies::from_note(&ListenerPolicy::of_users(config).add_to_note(policies.note())?)
+        let note = ListenerPolicy::of_users(config).add_to_note(policies.note())?;
+        Policies::from_note_reusing(&note, &[policies])
     }
 
     /// Returns the file that clients must trust, if the node has made its own certificate.

@@ -43,7 +43,9 @@ impl PolicySets {
     pub(crate) fn learn(&mut self, piece: &Record) {
         let digest = piece.entry.seal;
         let content = piece.hidden.content(&digest).filter(|content| Digest::of(content) == digest);
-        let policies = content.and_then(|content| Policies::from_note(&content).ok());
+        let last = self.journalled.back().and_then(|it| it.decider.as_deref());
+        let earlier = Vec::from_iter(last.map(Decider::policies));
+        let policies = content.and_then(|it| Policies::from_note_reusing(&it, &earlier).ok());
         let decider = policies.filter(|it| it.digest() == digest).map(Decider::new).map(Arc::new);
         self.journalled.push_back(JournalledSet { digest, since: piece.entry.time, decider });
         if self.journalled.len() > JOURNALLED_MAX {

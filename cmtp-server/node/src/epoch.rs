@@ -207,8 +207,10 @@ impl Standby {
         }
         let config = with_shared(&self.local, &settings.config)?;
         let settings = settings.clone().with_listener(&config, &node.pipeline.iam.keys.get())?;
-        let (iam, policies) = (&node.pipeline.iam, Policies::from_note(&settings.policy)?);
-        policies.check(iam.policies.get().policies())?;
+        let iam = &node.pipeline.iam;
+        let active = iam.policies.get();
+        let policies = Policies::from_note_reusing(&settings.policy, &[active.policies()])?;
+        policies.check(active.policies())?;
         let peers = settings.checked_peers(&node.did())?;
         let live = live(&config, &node.backends, &node.pipeline.live().issuers, &iam.keys.get())?;
         let notes = NodeNotes::read(self.replica.index()).map_err(RebuildError::from)?;

@@ -4,7 +4,8 @@ use cedar_policy::{ActionConstraint, Policy, ResourceConstraint};
 
 use crate::question::Action;
 
-/// Returns a warning for each such action in the scope of `policy`, unless it also has the right one.
+/// Returns a warning for each such action in the scope of `policy`, unless it also has the right one. The
+/// warning lacks its subject, the policy.
 pub(crate) fn action_warnings(policy: &Policy) -> Vec<String> {
     let actions = match policy.action_constraint() {
         ActionConstraint::Any => return Vec::new(),
@@ -22,8 +23,7 @@ pub(crate) fn action_warnings(policy: &Policy) -> Vec<String> {
     let pairs = ["read", "write"].into_iter().zip(Action::of_resource(resource));
     let warning = |(wrong, right)| {
         format!(
-            "the policy {} names Action::\"{wrong}\", which no request for {resource} has; use Action::\"{right}\"",
-            policy.id()
+            "names Action::\"{wrong}\", which no request for {resource} has; use Action::\"{right}\""
         )
     };
     pairs.filter(|(wrong, right)| has(wrong) && !has(right.name())).map(warning).collect()

@@ -15,7 +15,7 @@ use crate::subject::Subject;
 pub(crate) enum Evaluator {}
 
 impl Evaluator {
-    pub(crate) fn of(files: &PolicyFiles) -> Result<Option<Self>, PolicyError> {
+    pub(crate) fn of(files: &PolicyFiles, _earlier: &[&Self]) -> Result<Option<Self>, PolicyError> {
         if files.is_empty() { Ok(None) } else { Err(PolicyError::NotBuilt) }
     }
 
@@ -57,6 +57,10 @@ impl Evaluator {
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
+    }
+
+    pub(crate) fn groups_of(&self, _id: &str) -> Option<&BTreeSet<String>> {
+        match *self {}
     }
 
     pub(crate) fn has_permit_for(&self, _persona: &PublicKey) -> bool {

@@ -2,12 +2,9 @@
 
 use serde_json::Value;
 
-/// Returns the targets that a policy's JSON form compares its resource with, other than by `in`.
+/// Returns the targets that the conditions in a policy's JSON form compare its resource with, other than by `in`.
 pub(crate) fn exact_resources(policy: &Value) -> Vec<String> {
     let mut found = Vec::new();
-    if policy["resource"]["op"] == "==" {
-        collect_ids(&policy["resource"], &mut found);
-    }
     visit(&policy["conditions"], &mut found);
     found
 }

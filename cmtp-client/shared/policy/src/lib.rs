@@ -87,7 +87,16 @@ impl Policies {
     /// # Errors
     /// [`PolicyError`] gives the file, line, cause and fix.
     pub fn of(files: &PolicyFiles) -> Result<Self, PolicyError> {
-        let Some(evaluator) = Evaluator::of(files)? else { return Ok(Self::none()) };
+        Self::reusing(files, &[])
+    }
+
+    /// Like [`Self::of`], but parses only the policies whose text no `earlier` set has.
+    ///
+    /// # Errors
+    /// [`PolicyError`] gives the file, line, cause and fix.
+    pub fn reusing(files: &PolicyFiles, earlier: &[&Self]) -> Result<Self, PolicyError> {
+        let earlier = Vec::from_iter(earlier.iter().filter_map(|it| it.evaluator.as_ref()));
+        let Some(evaluator) = Evaluator::of(files, &earlier)? else { return Ok(Self::none()) };
         let listing = files.listing();
         // [POL-7] The digest of a set MUST be SHA-256 of its listing.
         let digest = Digest::of(&listing);
@@ -107,10 +116,18 @@ impl Policies {
     /// # Errors
     /// [`PolicyError`] if the content is not a listing, or the set is invalid in this build.
     pub fn from_note(content: &[u8]) -> Result<Self, PolicyError> {
+        Self::from_note_reusing(content, &[])
+    }
+
+    /// Like [`Self::from_note`], but parses only the policies whose text no `earlier` set has.
+    ///
+    /// # Errors
+    /// [`PolicyError`] if the content is not a listing, or the set is invalid in this build.
+    pub fn from_note_reusing(content: &[u8], earlier: &[&Self]) -> Result<Self, PolicyError> {
         if content.is_empty() {
             return Ok(Self::none());
         }
-        Self::of(&PolicyFiles::from_listing(content)?)
+        Self::reusing(&PolicyFiles::from_listing(content)?, earlier)
     }
 
     /// Returns the content for a `policy` entry: the listing, which is empty if there are no
@@ -164,6 +181,12 @@ impl Policies {
     /// Groups that the policies name, in ascending order.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.evaluator.iter().flat_map(Evaluator::groups)
+    }
+
+    /// Returns the groups that the policy `id` names.
+    pub fn groups_of(&self, id: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let groups = self.evaluator.as_ref().and_then(|it| it.groups_of(id));
+        groups.into_iter().flatten().map(String::as_str)
     }
 
     /// Returns whether any `permit` has `principal ==` this persona.

@@ -91,9 +91,17 @@ impl ListenerPolicy {
     }
 
     /// Like [`Self::add_to_note`], for the operator's own set.
-    pub(crate) fn add_to(&self, policies: Policies) -> Result<Policies, PolicyError> {
+    pub(crate) fn add_to(
+        &self,
+        policies: Policies,
+        active: &Policies,
+    ) -> Result<Policies, PolicyError> {
         Self::check_name_is_free(&policies)?;
         let note = self.add_to_note(policies.note())?;
-        if note == policies.note() { Ok(policies) } else { Policies::from_note(&note) }
+        if note == policies.note() {
+            Ok(policies)
+        } else {
+            Policies::from_note_reusing(&note, &[&policies, active])
+        }
     }
 }

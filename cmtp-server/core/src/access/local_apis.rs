@@ -5,12 +5,18 @@ use std::path::Path;
 use cmtp_codec::http::ApiName;
 use cmtp_policy::{Policies, PolicyError, derived, read_policy_folder};
 
-/// Loads the policies in `dir`, and adds a `permit` for each of `apis` that they do not name.
+/// Loads the policies in `dir`, and adds a `permit` for each of `apis` that they do not name. Policies
+/// that are `active` are not parsed again.
 ///
 /// The added file is journalled with the others, so auditors reach the same decisions. It is never
 /// written to `dir`, where it would stay in force after the node moves to a public address.
-pub fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, PolicyError> {
-    let own = Policies::load(dir)?;
+pub fn load_policies(
+    dir: &Path,
+    apis: &[ApiName],
+    active: &Policies,
+) -> Result<Policies, PolicyError> {
+    let mut files = read_policy_folder(dir)?;
+    let own = Policies::reusing(&files, &[active]).map_err(|error| error.in_folder(dir))?;
     let is_named = |api: &ApiName| {
         let root = api.root().to_string();
         let is_inside = |rest: &str| rest.is_empty() || rest.starts_with(':');
@@ -22,9 +28,8 @@ pub fn load_policies(dir: &Path, apis: &[ApiName]) -> Result<Policies, PolicyErr
     if open.is_empty() || !own.is_enabled() {
         return Ok(own);
     }
-    let mut files = read_policy_folder(dir)?;
     files.insert(LOCAL_POLICY_FILE, derived::local_apis(&open))?;
-    Policies::of(&files).map_err(|error| error.in_folder(dir))
+    Policies::reusing(&files, &[&own]).map_err(|error| error.in_folder(dir))
 }
 
 /// Logs a notice if `policies` include the added `permit`.

@@ -185,9 +185,9 @@ impl ActivePolicies {
         }
         let initial = stamps(&dir);
         let local_apis = config.local_apis();
-        let policies = match load_policies(&dir, &local_apis) {
+        let policies = match load_policies(&dir, &local_apis, &Policies::none()) {
             Err(_missing) if !IS_BUILT_IN && !dir.exists() => Policies::none(),
-            loaded => listener.add_to(loaded?)?,
+            loaded => listener.add_to(loaded?, &Policies::none())?,
         };
         log_active(&dir, &policies);
         let mut watcher = Watcher {
@@ -332,7 +332,9 @@ impl ActivePolicies {
         if watcher.listener == listener {
             return Ok(());
         }
-        let policies = Policies::from_note(&listener.add_to_note(self.get().policies().note())?)?;
+        let active = self.get();
+        let note = listener.add_to_note(active.policies().note())?;
+        let policies = Policies::from_note_reusing(&note, &[active.policies()])?;
         // [POL-10] A set MUST be journalled before it takes effect.
         journal_set(ledger, &policies).await?;
         self.active.send_replace(Arc::new(Decider::new(policies)));
@@ -377,8 +379,10 @@ impl ActivePolicies {
         let dir = self.dir.clone();
         let local_apis = self.local_apis.clone();
         let listener = watcher.listener.clone();
-        let loading =
-            tokio::task::spawn_blocking(move || listener.add_to(load_policies(&dir, &local_apis)?));
+        let active = self.get();
+        let loading = tokio::task::spawn_blocking(move || {
+            listener.add_to(load_policies(&dir, &local_apis, active.policies())?, active.policies())
+        });
         // If the task panicked, nothing was loaded.
         let Ok(loaded) = loading.await else { return };
         if self.stamps().await != watcher.last {

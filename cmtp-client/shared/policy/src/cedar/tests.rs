@@ -1,6 +1,7 @@
 //! Tests that the shortcuts change no decision, and that they save work.
 
-use cmtp_codec::Fqmn;
+use cedar_policy::{Policy, PolicyId, PolicySet};
+use cmtp_codec::{Digest, Fqmn};
 
 use super::*;
 use crate::question::GrantedBy;
@@ -53,9 +54,13 @@ impl Dice {
 }
 
 fn evaluator(text: &str) -> Evaluator {
+    reusing(text, &[]).unwrap()
+}
+
+fn reusing(text: &str, earlier: &[&Evaluator]) -> Result<Evaluator, String> {
     let mut files = PolicyFiles::default();
     files.insert("a.cedar", text.to_owned()).unwrap();
-    Evaluator::of(&files).unwrap().unwrap()
+    Evaluator::of(&files, earlier).map(Option::unwrap).map_err(|error| error.to_string())
 }
 
 fn customers(count: usize) -> String {
@@ -117,4 +122,53 @@ fn other_customers_cost_no_evaluation() {
         assert_eq!(subsets.iter().map(|it| it.positions.len()).sum::<usize>(), expected);
     }
     assert_eq!(evaluator.resources_for("c/7", subject), BTreeSet::from(["0xS:c:7"]));
+}
+
+#[test]
+fn an_edited_set_equals_one_that_is_parsed_whole() {
+    // [POL-4] [POL-6] [POL-15]
+    let mut dice = Dice(Digest::of(b"edits"));
+    let mut parts: Vec<String> = (0..6).map(|_| dice.policy()).collect();
+    let mut active = evaluator(&parts.concat());
+    for step in 0..120 {
+        let policy = dice.policy();
+        let new = dice.pick(&[
+            "P",
+            "\nP\n",
+            "// ; \" \rP",
+            "// P\n",
+            "\u{a0}P\u{2003}",
+            "@note(\"é // ;\") // ;\nP",
+            "\n\npermit (principal, action, resource)\n",
+            "\n\npermit (principal, action, resource) when { context.a };",
+            "\n;",
+        ]);
+        let mut edited = parts.clone();
+        edited.insert(step % (parts.len() + 1), new.replace('P', &policy));
+        if edited.len() > 8 {
+            edited.remove(step % 5);
+        }
+        let text = edited.concat();
+        let reused = reusing(&text, &[&active]);
+        let whole = reusing(&text, &[]);
+        assert_eq!(reused.as_ref().err(), whole.as_ref().err(), "{text}");
+        if let (Ok(reused), Ok(whole)) = (reused, whole) {
+            assert_eq!(format!("{:?}", reused.misspelled()), format!("{:?}", whole.misspelled()));
+            assert_decides_like_cedar(&reused, &text);
+            parts = edited;
+            active = reused;
+        } else {
+            assert!(PolicySet::from_str(&text).is_err() || text.contains("context.a"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_reload_parses_only_new_policies() {
+    let before = evaluator(&customers(100));
+    let after = reusing(customers(101).split_once('\n').unwrap().1, &[&before]).unwrap();
+    let old = &before.inner.set.policies;
+    let is_old = |new: &Arc<Statement>| old.iter().any(|(_, old)| Arc::ptr_eq(old, new));
+    let parsed = after.inner.set.policies.iter().filter(|(_, it)| !is_old(it));
+    assert_eq!(Vec::from_iter(parsed.map(|(id, _)| id.as_str())), ["a#99"]);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::Digest;
+use cmtp_policy::Policies;
 use cmtp_server_core::access::local_apis::load_policies;
 use cmtp_server_core::config::{CLUSTER, Config, shared_part};
 use cmtp_server_node::epoch::SharedSettings;
@@ -77,7 +78,7 @@ impl MemberState {
 
 /// Returns the parts that this machine has valid files for. Without a directory, it has no peers.
 pub(super) fn own_parts(config: &Config, has_config: bool) -> [Option<String>; 3] {
-    let policies = load_policies(&config.policy_folder(), &config.local_apis());
+    let policies = load_policies(&config.policy_folder(), &config.local_apis(), &Policies::none());
     [
         has_config.then(|| shared_part(&config.to_toml())),
         policies.ok().map(|it| policy_text(it.note())),

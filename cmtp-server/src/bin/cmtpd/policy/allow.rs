@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use cmtp_client::policy::{Action, IS_BUILT_IN, Policies, read_policy_folder};
 use cmtp_client::text;
 use cmtp_codec::http::ApiName;
-use cmtp_codec::{Fqmn, PolicyName};
+use cmtp_codec::{Digest, Fqmn, PolicyName};
 use cmtp_spec::limits;
 use serde_json::json;
 
@@ -106,7 +106,7 @@ impl Allow {
         let added = (!self.remove).then(|| permit.lines(&implied, allows_writes));
         let directory = node.config.policy_folder();
         owner::in_policy_folder(&node.config, || {
-            replace_lines(&directory, is_old, added.as_deref())
+            replace_lines(&directory, &node, is_old, added.as_deref())
         })?;
         let (effect, file) = (node.apply_policy(FILE)?, directory.join(FILE));
         let result = json!({ "file": file, "policy": added, "applied": effect.is_applied() });
@@ -207,6 +207,7 @@ impl Permit<'_> {
 /// Removes the old lines from the file, and appends `new`.
 fn replace_lines(
     directory: &Path,
+    node: &LocalNode,
     is_old: impl Fn(&str) -> bool,
     new: Option<&str>,
 ) -> anyhow::Result<()> {
@@ -214,8 +215,15 @@ fn replace_lines(
     let lock = File::open(directory)
         .with_context(|| format!("{}; start the node once to create it", directory.display()))?;
     lock.lock()?;
-    // A node does not load a directory with an error.
-    Policies::of(&read_policy_folder(directory)?).map_err(|error| error.in_folder(directory))?;
+    // A node does not load a directory with an error. The files that it has in force have none.
+    let files = read_policy_folder(directory)?;
+    let active = node.status.as_ref().map(|status| &status.settings.policy_files);
+    let is_active = |name: &str, text: &[u8]| {
+        active.and_then(|all| all.get(name)) == Some(&Digest::of(text).to_string())
+    };
+    if !files.iter().all(|(name, text)| is_active(name, text)) {
+        Policies::of(&files).map_err(|error| error.in_folder(directory))?;
+    }
     let path = directory.join(FILE);
     let before = match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => HEADER.to_owned(),

@@ -15,8 +15,10 @@ pub(super) fn door_warnings(policies: &Policies, public: &[ApiName]) -> BTreeSet
         user.groups.insert(group.to_owned());
         User::new(user).ok()
     };
-    let users: Vec<_> = policies.groups().filter_map(member_of).collect();
     let mut warnings = BTreeSet::new();
+    if !policies.has_forbid() {
+        return warnings;
+    }
     let doors = policies.doors().iter().map(|it| (&it.api, Some(it.door)));
     for (api, door) in doors.chain(public.iter().map(|api| (api, None))) {
         for target in targets(policies, api) {
@@ -29,7 +31,11 @@ pub(super) fn door_warnings(policies: &Policies, public: &[ApiName]) -> BTreeSet
                 target: &target,
             });
             let is_spared = |id: &&String| {
-                users.iter().any(|user| !policies.decide_user(user, &target).policies.contains(id))
+                // A policy treats all groups alike that it does not name.
+                let named = Vec::from_iter(policies.groups_of(id));
+                let other = policies.groups().find(|it| !named.contains(it));
+                let mut users = named.into_iter().chain(other).filter_map(member_of);
+                users.any(|user| !policies.decide_user(&user, &target).policies.contains(id))
             };
             let forbids = decision.policies.iter().filter(|_| !decision.is_allowed);
             warnings.extend(forbids.filter(is_spared).map(|id| warning(id, api, door)));

@@ -10,7 +10,7 @@ use cmtp_codec::mesh::ForwardedTarget;
 /// peer's registered names.
 pub(super) fn name_warnings(policies: &Policies) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
-    for resource in policies.resources() {
+    for resource in policies.resources().filter(|_| policies.has_forbid()) {
         let Ok(forwarded) = ForwardedTarget::parse(resource) else { continue };
         let names = format!("0xP:{}:0xR", forwarded.peer.multibase());
         if policies.resources().any(|it| it.starts_with(&names)) {
