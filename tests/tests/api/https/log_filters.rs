@@ -6,7 +6,7 @@ use super::super::upstream::Upstream;
 use super::CONFIG;
 
 /// A line that the HTTPS listener logs at the first start.
-const HTTPS: &str = "added a policy for the API keys of shop";
+const HTTPS: &str = "added policies for the API keys of new APIs";
 /// A line that the access decisions log at the first start.
 const ACCESS: &str = "created the policy directory";
 
