@@ -6,6 +6,7 @@
 mod api_keys;
 mod base;
 mod commit;
+mod difference;
 mod erasure;
 mod expiry;
 mod index_ranges;
@@ -20,6 +21,7 @@ pub use crate::journal::api_keys::{ApiKeyChange, NotedApiKey};
 pub use crate::journal::base::{Base, KeptSegment};
 pub(crate) use crate::journal::commit::receipt;
 pub use crate::journal::commit::{ALIGN, Commit, PREFIX, body_length, framed};
+pub use crate::journal::difference::{Difference, RecordedSetting, SettingReader};
 pub use crate::journal::erasure::{Degree, Erasure};
 pub(crate) use crate::journal::expiry::BitSet;
 pub use crate::journal::expiry::{Expired, Expiry};

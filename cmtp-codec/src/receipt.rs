@@ -94,6 +94,20 @@ impl Entry {
         matches!(self.entry_type, EntryType::KEY_NAME)
     }
 
+    /// [JRN-28] Returns `config` or `policy` if the entry has a version of that setting, whole or as a difference.
+    pub const fn setting(&self) -> Option<EntryType> {
+        match self.entry_type {
+            EntryType::CONFIG | EntryType::CONFIG_DIFFERENCE => Some(EntryType::CONFIG),
+            EntryType::POLICY | EntryType::POLICY_DIFFERENCE => Some(EntryType::POLICY),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the entry has a version of a setting as a difference.
+    pub const fn is_difference(&self) -> bool {
+        matches!(self.entry_type, EntryType::CONFIG_DIFFERENCE | EntryType::POLICY_DIFFERENCE)
+    }
+
     /// Returns whether this is its message's last entry. Meaningful only if
     /// [`Entry::is_of_message`].
     pub const fn ends_message(&self) -> bool {

@@ -94,6 +94,8 @@ crate::registry! {
         TASK = 21, "task", "An MCP server has created a task for a caller, or gets a caller's first write; F is the digest of two MACs.";
         MCP_REQUEST = 22, "mcp-request", "A request of an MCP session is about to be sent, or has got its response; F is the digest of its name and that state.";
         KEY_NAME = 23, "key-name", "The name of a cluster's API key, which can be erased; F is the digest of the JSON text that has it.";
+        CONFIG_DIFFERENCE = 24, "config-difference", "A cluster's configuration with other API keys, as its difference from an earlier one; F is the digest of that difference.";
+        POLICY_DIFFERENCE = 25, "policy-difference", "The policies in force, as their difference from an earlier set; F is the digest of that difference.";
     }
 }
 

@@ -42,7 +42,8 @@ NUMBER = "(?:0|[1-9][0-9]*)"
 BASE_LINES = (rf"cmtp journal base v0\nnode \S+\nindex {NUMBER}\nlog-start {NUMBER}\n(edge {NUMBER} [A-Za-z0-9+/=]+\n)*(log {NUMBER} {NUMBER}\n)*"
               rf"(time {NUMBER} {NUMBER}\n)+(kept {NUMBER}( {NUMBER}-{NUMBER})+\n)+signature \S+ [0-9a-f]{{128}}\n")
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "mcp-request", "members", "peers", "peer-keys", "policy", "revoked", "summary", "task", "team")
+OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "config-difference", "mcp-request", "members", "peers", "peer-keys", "policy",
+             "policy-difference", "revoked", "summary", "task", "team")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -254,6 +255,15 @@ def read_commit(body: bytes, place: str, entries: Cursor | None = None, keys: Cu
 # --- what the entries say -----------------------------------------------------------------------------------------------
 
 
+def apply_difference(steps: bytes, old: bytes) -> bytes:
+    new = b""
+    while steps:
+        offset, length, count = (int.from_bytes(steps[at:at + 4], "big") for at in (0, 4, 8))
+        new += old[offset:offset + length] + steps[12:12 + count]
+        steps = steps[12 + count:]
+    return new
+
+
 def check_members(text: str) -> None:
     """CLU-29: a format level, and the members in the order of their ids. At least one of them votes."""
     try:
@@ -302,6 +312,7 @@ class Audit:
         self.remnants: dict[int, int] = {}                    # the `begin` of each remnant, by its entry
         self.gone: set[int] = set()                           # the `begin` of each remnant whose erasure or expiry is recorded
         self.logs: list[tuple[int, int]] = []                 # first entry and log of each commit that opens one
+        self.versions: dict[str, list[bytes]] = {"config": [], "policy": []}
         self.grants: set[str] = set()                       # names of the grants that were made
         self.writes: set[tuple[bytes, bytes]] = set()       # caller and id of each that has an outcome, unless it had no effect
 
@@ -437,6 +448,15 @@ class Audit:
         require(not any((entry["opcode"], entry["status"], entry["layers"] - number, *zeros)), "entry", "no message, and not all zero")
         require(content is not None, "entry", "the content of the node's own is destroyed")
         require(H(content) == entry["seal"], "entry", f"F is not the digest of the {kind}")
+        if kind.endswith("-difference"):
+            kind = kind.removesuffix("-difference")
+            digest, steps = content[8:40], content[40:]
+            # Entries may be read again, so this tries more than the last four versions.
+            results = (apply_difference(steps, old) for old in reversed(self.versions[kind]))
+            content = next((result for result in results if H(result) == digest), b"")
+            require(H(content) == digest, "JRN-28", "a difference fits no version")
+        if kind in self.versions:
+            self.versions[kind].append(content)
         text = content.decode(errors="replace")
         if kind == "opened" and number:
             # The checkpoint that it cites is of a log before it.

@@ -11,22 +11,30 @@ use crate::Node;
 /// # Panics
 /// If the journal can't be read.
 pub fn notes(node: &Node, entry_type: EntryType) -> Vec<String> {
+    let all = notes_by_index(node, entry_type).into_values();
+    all.map(|content| String::from_utf8(content).expect("text")).collect()
+}
+
+/// Like [`notes`], for any content.
+///
+/// # Panics
+/// If the journal can't be read.
+pub fn notes_by_index(node: &Node, entry_type: EntryType) -> BTreeMap<u64, Vec<u8>> {
     let (mut journal, mut pieces) =
         (open_journal(node.data(), None).expect("a journal"), Vec::new());
     loop {
         match journal.read().expect("its files") {
-            Next::Commit(commit) => pieces.extend(commit.pieces),
+            Next::Commit(commit) => pieces.extend((commit.first..).zip(commit.pieces)),
             Next::FileEnd => {}
             Next::End => break,
             broken => panic!("{broken:?}"),
         }
     }
-    let own = pieces.iter().filter(|piece| piece.entry.entry_type == entry_type);
-    let text = own.map(|piece| {
-        let content = piece.hidden.content(&piece.entry.seal).expect("a content");
-        String::from_utf8(content.to_vec()).expect("text")
+    let own = pieces.iter().filter(|(_, piece)| piece.entry.entry_type == entry_type);
+    let contents = own.map(|(index, piece)| {
+        (*index, piece.hidden.content(&piece.entry.seal).expect("a content").to_vec())
     });
-    text.collect()
+    contents.collect()
 }
 
 /// Returns the rejection count for each reason, across all summaries.

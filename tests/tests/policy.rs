@@ -8,9 +8,10 @@ use cmtp_client::policy::Policies;
 use cmtp_codec::http::ApiPath;
 use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Field, Layer, PolicyFiles, SigningKey};
-use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
+use cmtp_spec::{EntryType, FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{AdmitDecision, Maker, Plan};
 use cmtp_tests::http::get;
+use cmtp_tests::notes::notes_by_index;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
 use cmtp_tests::{Home, Node, OutputExt, reserve_port, size, until};
 use serde_json::Value;
@@ -260,6 +261,58 @@ async fn a_listing_tries_only_the_callers_policies_and_the_requested_service() {
     );
 }
 
+#[tokio::test]
+async fn a_change_of_a_large_set_is_journalled_as_a_difference_that_every_reader_applies() {
+    // [POL-10] [POL-13] [JRN-28] [JRN-29] [LOG-32]
+    let operator = r#"permit (principal, action, resource) when { resource.opcode != "0xS" };"#;
+    let mut scene = Scene::new(&(customers(120) + operator)).await;
+    let home = Home::empty();
+    let backup = home.file("backup").display().to_string();
+    scene.node.cmtpd(&["backup", &backup]).succeeded();
+    let whole = notes_by_index(&scene.node, EntryType::POLICY);
+    let did = key().public().to_string();
+    for (target, more) in [("0xS:0x001", &[][..]), ("0xS:echo", &[]), ("0xS:0x001", &["--remove"])]
+    {
+        scene
+            .node
+            .cmtpd(&[&["policy", "allow", target, "--as", &did][..], more].concat())
+            .succeeded();
+        scene.call("0xS:echo").await;
+    }
+    assert_eq!(scene.call("0xS:echo").await.status(), Status::OK);
+    let differences = notes_by_index(&scene.node, EntryType::POLICY_DIFFERENCE);
+    let sizes = Vec::from_iter(differences.values().map(Vec::len));
+    assert!(sizes.len() == 3 && sizes.iter().all(|it| *it < 700), "{sizes:?}");
+
+    let digest = scene.digest();
+    let text = fs::read_to_string(scene.policies().join("allow.cedar")).unwrap();
+    let last = differences.keys().last().unwrap().to_string();
+    let data = scene.node.data().display().to_string();
+    let shown =
+        home.cmtp(["audit", "show", data.as_str(), last.as_str(), "--json"]).succeeded().out();
+    assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()["files"]["allow.cedar"], text);
+
+    let listed =
+        home.cmtp(["audit", "entries", data.as_str(), "--type", "policy"]).succeeded().out();
+    assert_eq!(listed.matches("allow.cedar").count(), 3, "{listed}");
+
+    // The index has the digest of the set, so a start journals nothing.
+    scene.node.stop();
+    scene.node.restart();
+    scene.node.stop();
+    assert_eq!(notes_by_index(&scene.node, EntryType::POLICY), whole);
+    let (exit, report) = scene.audit("journal");
+    assert_eq!(exit, Some(0), "{report}");
+    assert!(report.to_string().contains("changed allow.cedar"), "{report}");
+    scene.node.read_by_peer();
+
+    fs::remove_dir_all(scene.policies()).unwrap();
+    let root = home.file("node.key");
+    fs::copy(scene.node.data().join("node.key"), &root).unwrap();
+    scene.node.cmtpd(&["restore", &backup, "--root", root.to_str().unwrap()]).succeeded();
+    assert_eq!(scene.digest(), digest);
+}
+
 /// Returns one policy for each of `count` customers.
 fn customers(count: usize) -> String {
     let permit = |it| {
@@ -433,7 +486,7 @@ fn left_behind(
     let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
     let mut maker = Maker::new(folder.path(), plan);
     if let Some(policies) = noted {
-        maker.note(cmtp_spec::EntryType::POLICY, policies.note());
+        maker.note(EntryType::POLICY, policies.note());
     }
     judged.iter().for_each(|judged| maker.add_decision(judged));
     let did = maker.finish().node.to_string();
@@ -466,7 +519,7 @@ fn audit_finds_groups_and_requests_after_their_removal() {
         let folder = tempfile::tempdir().expect("a folder");
         let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
         let mut maker = Maker::new(folder.path(), plan);
-        maker.note(cmtp_spec::EntryType::POLICY, policies.note());
+        maker.note(EntryType::POLICY, policies.note());
         maker.change_team(add("editors"), 0);
         maker.change_team(change, seconds_later);
         maker.add_decision(&read);
@@ -485,7 +538,7 @@ fn findings_after(sets: &[&str], act: impl FnOnce(&mut Maker, &[Digest])) -> Vec
         let mut files = PolicyFiles::default();
         files.insert("a.cedar", text.as_bytes().to_vec()).expect("a file");
         let policies = Policies::of(&files).expect("good policies");
-        maker.note(cmtp_spec::EntryType::POLICY, policies.note());
+        maker.note(EntryType::POLICY, policies.note());
         policies.digest()
     };
     let digests: Vec<_> = sets.iter().map(note).collect();
@@ -538,7 +591,7 @@ fn audit_finds_a_forbidden_reading_of_a_path() {
         ("/keys", true, &["unchecked"]),
     ] {
         let found = findings_after(&[&set], |maker, sets| {
-            maker.note(cmtp_spec::EntryType::CONFIG, b"[[route]]\napi = \"shop\"\n");
+            maker.note(EntryType::CONFIG, b"[[route]]\napi = \"shop\"\n");
             let target = ApiPath::parse(path).unwrap().target(&"shop".parse().unwrap(), true);
             let field = names_path.then(|| Field::new("http-path", path).unwrap());
             let origin = field.into_iter().fold(maker.origin(target.target()), Layer::with_public);

@@ -86,7 +86,7 @@ impl Decisions {
                 self.subjects.learn_gap(piece.entry.time);
             }
             self.next = index + 1;
-            if piece.entry.entry_type == EntryType::POLICY {
+            if piece.entry.setting() == Some(EntryType::POLICY) {
                 self.sets.learn(piece);
             } else if piece.entry.entry_type == EntryType::CONFIG {
                 self.indirect.learn_apis(piece);

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cmtp_codec::audit::{Auditor, Finding, What};
-use cmtp_codec::journal::Commit;
-use cmtp_codec::{Digest, Entry, PolicyFiles};
+use cmtp_codec::journal::{Commit, Record};
+use cmtp_codec::{Digest, PolicyFiles};
 use cmtp_policy::derived::is_derived;
 use cmtp_spec::{EntryType, Opcode};
 
@@ -19,7 +19,7 @@ pub struct SettingChange {
     pub index: u64,
     /// The time of its entry, in microseconds since 1970.
     pub time: u64,
-    /// The type of its entry: `config` or `policy`.
+    /// The type of its entry: `config` or `policy`, also for a difference.
     pub entry_type: EntryType,
     /// The settings or files that changed.
     pub text: String,
@@ -65,8 +65,8 @@ impl History {
     /// Reads a commit that `auditor` checks next.
     pub(super) fn read(&mut self, commit: &Commit, auditor: &mut Auditor) {
         for (index, record) in (commit.first..).zip(&commit.pieces) {
-            self.follow_start(index, &record.entry);
-            let entry_type = record.entry.entry_type;
+            self.follow_start(index, record);
+            let entry_type = record.entry.setting().unwrap_or(record.entry.entry_type);
             let time = record.entry.time;
             // Before its first `policy` entry, a node has no policies.
             if record.entry.is_of_message() && self.differences.0.is_empty() {
@@ -76,6 +76,13 @@ impl History {
                 // An unreadable set differs from nothing. The missing keys decide the verdict.
                 if entry_type == EntryType::POLICY {
                     self.differences.push(Span { index, time, text: String::new() });
+                }
+                // [JRN-28] A node must not hide a change in a difference that fits no version.
+                if record.entry.is_difference()
+                    && record.hidden.content(&record.entry.seal).is_some()
+                {
+                    let text = "a difference that can't be applied".to_owned();
+                    self.changes.push(SettingChange { index, time, entry_type, text });
                 }
                 continue;
             };
@@ -121,7 +128,8 @@ impl History {
         changes
     }
 
-    fn follow_start(&mut self, index: u64, entry: &Entry) {
+    fn follow_start(&mut self, index: u64, record: &Record) {
+        let entry = &record.entry;
         if self.first_call.is_some() {
             return;
         }
@@ -129,8 +137,8 @@ impl History {
         // Pruned entries may have been calls.
         if is_call || index > self.next {
             self.first_call = Some(self.next);
-        } else if entry.entry_type == EntryType::POLICY {
-            self.early_sets.push((index, entry.seal));
+        } else if entry.setting() == Some(EntryType::POLICY) {
+            self.early_sets.push((index, record.setting_digest()));
         }
         self.next = index.saturating_add(1);
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cmtp_codec::audit::What;
-use cmtp_codec::journal::Record;
+use cmtp_codec::journal::{Record, SettingReader};
 use cmtp_codec::{Digest, PolicyFiles};
 use cmtp_policy::{Decider, Policies};
 use cmtp_spec::{SECOND, limits};
@@ -16,6 +16,7 @@ pub(crate) struct PolicySets {
     /// The journal's most recent sets, oldest first. Older ones are evicted, so memory does not grow
     /// with the log.
     journalled: VecDeque<JournalledSet>,
+    reader: SettingReader,
 }
 
 #[derive(Clone, Debug)]
@@ -39,10 +40,10 @@ impl PolicySets {
         listings.map(|it| PolicyFiles::from_listing(it).unwrap_or_default()).collect()
     }
 
-    /// Records a `policy` entry. An unreadable or invalid set is reported when a message names it.
+    /// Records a set of the journal. An unreadable or invalid set is reported when a message names it.
     pub(crate) fn learn(&mut self, piece: &Record) {
-        let digest = piece.entry.seal;
-        let content = piece.hidden.content(&digest).filter(|content| Digest::of(content) == digest);
+        let digest = piece.setting_digest();
+        let content = self.reader.read(piece).and_then(|it| it.content);
         let last = self.journalled.back().and_then(|it| it.decider.as_deref());
         let earlier = Vec::from_iter(last.map(Decider::policies));
         let policies = content.and_then(|it| Policies::from_note_reusing(&it, &earlier).ok());

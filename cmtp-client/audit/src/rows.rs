@@ -31,7 +31,7 @@ pub struct Filter {
     pub status: Option<(u16, u16)>,
     /// Opcode.
     pub opcode: Option<Opcode>,
-    /// Type of the entry.
+    /// Type of the entry. `config` and `policy` include their differences.
     pub entry_type: Option<EntryType>,
     /// A substring of the target. Matches only readable messages.
     pub target: Option<String>,
@@ -219,7 +219,9 @@ impl Filter {
             && self.until.is_none_or(|until| entry.time < until)
             && self.status.is_none_or(|(low, high)| (low..=high).contains(&entry.status.0))
             && self.opcode.is_none_or(|opcode| entry.opcode == opcode)
-            && self.entry_type.is_none_or(|entry_type| entry.entry_type == entry_type)
+            && self
+                .entry_type
+                .is_none_or(|it| entry.entry_type == it || entry.setting() == Some(it))
     }
 
     /// Whether the filter needs the message records, and not only the entries.

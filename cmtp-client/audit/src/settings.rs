@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_base::text::period;
+use cmtp_codec::PolicyFiles;
 use cmtp_codec::audit::{RecordedSettings, Withholding};
 use cmtp_codec::http::is_secret;
-use cmtp_codec::journal::Record;
-use cmtp_codec::{Digest, PolicyFiles};
+use cmtp_codec::journal::{Record, RecordedSetting, SettingReader};
 use cmtp_spec::EntryType;
 use toml::{Table, Value};
 
 /// The latest policies, and the latest settings that decide what the journal keeps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
+    reader: SettingReader,
     values: BTreeMap<String, String>,
     /// The values that the auditor needs.
     pub(super) recorded: RecordedSettings,
@@ -24,13 +25,9 @@ impl Settings {
     ///
     /// Content that can't be parsed counts as no retention, no withholding and no policies.
     pub(super) fn read(&mut self, record: &Record) -> Option<Vec<String>> {
-        let entry = &record.entry;
-        if !matches!(entry.entry_type, EntryType::CONFIG | EntryType::POLICY) {
-            return None;
-        }
-        let content =
-            record.hidden.content(&entry.seal).filter(|it| Digest::of(it) == entry.seal)?;
-        if entry.entry_type == EntryType::POLICY {
+        let RecordedSetting { kind, content, .. } = self.reader.read(record)?;
+        let content = content?;
+        if kind == EntryType::POLICY {
             let policies = PolicyFiles::from_listing(&content).unwrap_or_default();
             let changes = file_changes(&self.policies, &policies, "removed", |_, _| true);
             self.policies = policies;

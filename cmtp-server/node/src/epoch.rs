@@ -14,7 +14,9 @@ use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::peers;
 use cmtp_server_core::access::policies::ActivePolicies;
-use cmtp_server_core::config::{ApiKeyFile, Config, LOG, api_keys_of, with_api_keys, with_shared};
+use cmtp_server_core::config::{
+    ApiKeyFile, Config, LOG, api_keys_of, shared_part, with_api_keys, with_shared,
+};
 use cmtp_server_core::service::Services;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::clock::now;
@@ -23,6 +25,7 @@ use cmtp_server_store::journal::{Draft, Journal, JournalError};
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_server_store::log::{Cosigners, KnownCheckpoints, MemberCosigners};
 use cmtp_server_store::node_keys::{NodeKeys, format};
+use cmtp_server_store::settings::Version;
 use cmtp_spec::EntryType;
 
 use crate::Node;
@@ -300,8 +303,15 @@ impl SharedSettings {
             (EntryType::PEERS, self.peers_note(), notes.peers.or(Some(Digest::of(NO_PEERS)))),
         ];
         let changed = parts.into_iter().filter(|(_, new, old)| Some(Digest::of(new)) != *old);
-        let drafts =
-            changed.map(|(kind, new, _)| Draft::note(kind, new)).collect::<Result<_, _>>()?;
+        // [JRN-29] A difference needs level 6, and changes no shared setting but the API keys.
+        let last = |kind: EntryType| {
+            let last = replica.latest(kind).ok()?.filter(|_| journal.takes_masked())?;
+            let fits = kind != EntryType::CONFIG
+                || shared_part(&String::from_utf8_lossy(&last.content)) == shared_part(&config);
+            fits.then_some(last)
+        };
+        let drafts = changed.map(|(kind, new, _)| Version::draft(kind, new, last(kind).as_ref()));
+        let drafts = drafts.collect::<Result<_, _>>()?;
         journal.record_atomic(drafts).await?;
         Ok(())
     }

@@ -3,7 +3,6 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 
-use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
@@ -19,6 +18,7 @@ use cmtp_server_store::journal::{
 };
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::settings::Version;
 use cmtp_server_store::{task_creators, writes};
 use cmtp_spec::{EntryType, Opcode};
 
@@ -296,19 +296,17 @@ impl NodeNotes {
     /// Returns the index row for `piece`, if it is one of the node's notes.
     fn row(piece: &Record) -> Option<Row> {
         let entry = &piece.entry;
-        let value = match entry.entry_type {
+        let kind = entry.setting().unwrap_or(entry.entry_type);
+        let value = match kind {
             // The number of the log, and when it was opened.
             EntryType::OPENED => {
                 [&entry.layers.to_be_bytes()[..], &entry.time.to_be_bytes()].concat()
             }
-            EntryType::KEYS
-            | EntryType::CONFIG
-            | EntryType::POLICY
-            | EntryType::MEMBERS
-            | EntryType::PEERS => entry.seal.0.to_vec(),
+            EntryType::KEYS | EntryType::MEMBERS | EntryType::PEERS => entry.seal.0.to_vec(),
+            EntryType::CONFIG | EntryType::POLICY => piece.setting_digest().0.to_vec(),
             _ => return None,
         };
-        Some(Row { key: note(entry.entry_type), value: Some(value) })
+        Some(Row { key: note(kind), value: Some(value) })
     }
 
     pub fn read(index: &Index) -> io::Result<Self> {
@@ -331,16 +329,15 @@ impl NodeNotes {
         })
     }
 
-    /// Reads the content of the latest note of `kind`, if there is one.
-    pub(crate) fn content(
+    /// Reads the latest note of `kind`, if there is one. `known` is an earlier result.
+    pub(crate) fn latest(
         history: &History,
         index: &Index,
         kind: EntryType,
-    ) -> io::Result<Option<Bytes>> {
+        known: Option<&Version>,
+    ) -> io::Result<Option<Version>> {
         let Some(stored) = index.get(&note(kind))? else { return Ok(None) };
-        let piece = history.piece(stored.entry)?;
-        let unreadable = || io::Error::other(format!("cannot decrypt entry {}", stored.entry));
-        piece.hidden.content(&piece.entry.seal).ok_or_else(unreadable).map(Some)
+        Version::read(history, stored.entry, known).map(Some)
     }
 
     /// [NKY-5] Returns the notes that the journal still needs before `keys` may sign: its opening,

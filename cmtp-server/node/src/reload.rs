@@ -249,8 +249,8 @@ fn check_removals(config: &Config, shared: &BuiltIns) -> Result<(), NodeError> {
         return Ok(());
     }
     // Without a readable entry, every provider counts as new.
-    let entry = NodeNotes::content(&shared.journal.history(), index, EntryType::CONFIG);
-    let entry = entry.ok().flatten().unwrap_or_default();
+    let entry = NodeNotes::latest(&shared.journal.history(), index, EntryType::CONFIG, None);
+    let entry = entry.ok().flatten().map(|it| it.content).unwrap_or_default();
     Ok(user_ids::check(config, &user_ids::in_entry(&String::from_utf8_lossy(&entry)))?)
 }
 

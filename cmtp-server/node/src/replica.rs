@@ -31,6 +31,7 @@ use cmtp_server_store::journal::{
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_server_store::log::{KnownCheckpoints, LogConfig, LogError, TransparencyLog};
 use cmtp_server_store::node_keys::NodeKeys;
+use cmtp_server_store::settings::Version;
 use cmtp_server_store::{clock, descriptors};
 use cmtp_spec::EntryType;
 use parking_lot::Mutex;
@@ -63,6 +64,9 @@ pub struct Replica {
     received: Mutex<Option<kept::Received>>,
     /// The number of the journal's last key list.
     noted_list: AtomicU64,
+    /// The last versions that were read, because each may depend on many entries.
+    known_config: Mutex<Option<Version>>,
+    known_policies: Mutex<Option<Version>>,
     /// The damage that was found in the journal, now or before a restart.
     damage: Mutex<Option<String>>,
     /// Free disk space in bytes, as last measured.
@@ -109,6 +113,8 @@ impl Replica {
             received: Mutex::default(),
             damage: Mutex::new(recorded_damage(&config.data)),
             noted_list: AtomicU64::new(0),
+            known_config: Mutex::default(),
+            known_policies: Mutex::default(),
             room: AtomicU64::new(0),
         };
         replica.measure_room();
@@ -132,7 +138,21 @@ impl Replica {
 
     /// Returns the content of the newest note of `kind`. Blocks on the disk.
     pub fn note(&self, kind: EntryType) -> io::Result<Option<Bytes>> {
-        NodeNotes::content(&self.storage.history(), self.index(), kind)
+        Ok(self.latest(kind)?.map(|it| it.content))
+    }
+
+    /// Like [`Self::note`], in the form that a difference starts from.
+    pub(super) fn latest(&self, kind: EntryType) -> io::Result<Option<Version>> {
+        let history = self.storage.history();
+        let cache = match kind {
+            EntryType::CONFIG => &self.known_config,
+            EntryType::POLICY => &self.known_policies,
+            _ => return NodeNotes::latest(&history, self.index(), kind, None),
+        };
+        let known = cache.lock().clone();
+        let latest = NodeNotes::latest(&history, self.index(), kind, known.as_ref())?;
+        *cache.lock() = latest.clone().filter(Version::is_difference);
+        Ok(latest)
     }
 
     /// Returns the journal's current transparency log. Blocks on the disk if it is not open yet.

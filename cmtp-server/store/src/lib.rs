@@ -26,6 +26,7 @@ pub mod pool;
 pub mod proxy;
 pub mod quota;
 pub mod refusal;
+pub mod settings;
 pub mod share;
 pub mod task_creators;
 pub mod test_hooks;

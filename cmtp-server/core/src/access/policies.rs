@@ -16,7 +16,8 @@ use cmtp_policy::{
 };
 use cmtp_server_store::ledger::{Ledger, RebuildError};
 use cmtp_server_store::refusal::Refusal;
-use cmtp_spec::{EntryType, binding, limits};
+use cmtp_server_store::settings::Version;
+use cmtp_spec::{binding, limits};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -152,6 +153,8 @@ struct Watcher {
     loaded: Stamps,
     /// Whether the active set is in the journal.
     is_journalled: bool,
+    /// The last set that was journalled since the start.
+    journalled: Option<Version>,
     /// Whether the failure to journal a new set has been logged.
     is_failure_logged: bool,
     /// Files that look like policies but are not part of the set.
@@ -194,6 +197,7 @@ impl ActivePolicies {
             last: initial.clone(),
             loaded: initial,
             is_journalled: false,
+            journalled: None,
             is_failure_logged: false,
             ignored: Vec::new(),
             listener,
@@ -217,6 +221,7 @@ impl ActivePolicies {
             last: none.clone(),
             loaded: none,
             is_journalled: true,
+            journalled: None,
             is_failure_logged: false,
             ignored: Vec::new(),
             listener: ListenerPolicy::in_note(policies.note()),
@@ -282,6 +287,10 @@ impl ActivePolicies {
 }
 
 impl Watcher {
+    async fn journal(&mut self, ledger: &Ledger, policies: &Policies) -> Result<(), RebuildError> {
+        Version::record_policies(&ledger.journal, policies.note(), &mut self.journalled).await
+    }
+
     /// Warns once about each ignored file, since its author may be relying on it.
     fn warn_ignored(&mut self, dir: &Path) {
         // An unreadable directory is reported when the policies are loaded.
@@ -336,7 +345,9 @@ impl ActivePolicies {
         let note = listener.add_to_note(active.policies().note())?;
         let policies = Policies::from_note_reusing(&note, &[active.policies()])?;
         // [POL-10] A set MUST be journalled before it takes effect.
-        journal_set(ledger, &policies).await?;
+        // In a cluster, the last set may be from a change of the settings.
+        watcher.journalled = None;
+        watcher.journal(ledger, &policies).await?;
         self.active.send_replace(Arc::new(Decider::new(policies)));
         watcher.listener = listener;
         Ok(())
@@ -353,7 +364,7 @@ impl ActivePolicies {
         let policies = policies.policies();
         // A journal without a policy entry is from a node that authorized by scope alone.
         if last.unwrap_or(Policies::none().digest()) != policies.digest() {
-            journal_set(ledger, policies).await?;
+            watcher.journal(ledger, policies).await?;
         }
         watcher.is_journalled = true;
         Ok(())
@@ -367,7 +378,7 @@ impl ActivePolicies {
         watcher.last = now;
         if !watcher.is_journalled {
             let policies = self.get();
-            watcher.is_journalled = journal_set(ledger, policies.policies()).await.is_ok();
+            watcher.is_journalled = watcher.journal(ledger, policies.policies()).await.is_ok();
         }
         // Wait until two polls agree, so that a partly copied file is not loaded.
         if is_steady && watcher.last != watcher.loaded {
@@ -410,7 +421,7 @@ impl ActivePolicies {
             }
             Ok(policies) => {
                 // [POL-10] A set MUST be journalled before it takes effect.
-                if let Err(error) = journal_set(ledger, &policies).await {
+                if let Err(error) = watcher.journal(ledger, &policies).await {
                     if !std::mem::replace(&mut watcher.is_failure_logged, true) {
                         tracing::error!(%error, "cannot journal the new policies; they take effect once that succeeds");
                     }
@@ -434,10 +445,6 @@ impl ActivePolicies {
         // If the task panicked, treat the directory as unreadable.
         scanning.await.unwrap_or(Stamps::Unreadable(io::ErrorKind::Other))
     }
-}
-
-async fn journal_set(ledger: &Ledger, policies: &Policies) -> Result<(), RebuildError> {
-    ledger.note(EntryType::POLICY, policies.note()).await
 }
 
 /// A snapshot of a directory's metadata, used to detect changes.

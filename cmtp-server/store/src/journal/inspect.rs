@@ -401,12 +401,11 @@ impl JournalEntry {
         Self { index, entry, begin, message: None, erased: None, settings: None, is_lost: false }
     }
 
-    /// Returns the content of a configuration, a set of policies or a list of peers.
+    /// Returns the content of a configuration, a set of policies or a list of peers. A difference has
+    /// only the new lines.
     pub fn settings_of(Record { entry, hidden, .. }: &Record) -> Option<Bytes> {
-        match entry.entry_type {
-            EntryType::CONFIG | EntryType::POLICY | EntryType::PEERS => hidden.content(&entry.seal),
-            _ => None,
-        }
+        let is_wanted = entry.setting().is_some() || entry.entry_type == EntryType::PEERS;
+        if is_wanted { hidden.content(&entry.seal) } else { None }
     }
 
     /// Returns whether this is the last entry of a write that was executed.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_codec::journal::SettingReader;
 use cmtp_codec::mesh::PeerList;
 use cmtp_journal::{KeySource, Reader};
 use cmtp_policy::Policies;
@@ -68,12 +69,15 @@ impl AccessSettings {
         let mut has_config = false;
         let mut policy = Some(Bytes::new());
         let mut peers = Some(Bytes::from_static(b"[]"));
+        let mut settings = SettingReader::default();
         let mut reader = Reader::new(journal, keys.public(), KeySource::Segment);
         while let Some(item) = reader.next_item()? {
             for piece in &item.into_commit()?.pieces {
                 match piece.entry.entry_type {
                     EntryType::CONFIG => has_config = true,
-                    EntryType::POLICY => policy = piece.hidden.content(&piece.entry.seal),
+                    EntryType::POLICY | EntryType::POLICY_DIFFERENCE => {
+                        policy = settings.read(piece).and_then(|it| it.content);
+                    }
                     EntryType::PEERS => peers = piece.hidden.content(&piece.entry.seal),
                     _ => {}
                 }

@@ -8,7 +8,7 @@ use cmtp_codec::Digest;
 use cmtp_codec::display::{PrintableJson, printable};
 use cmtp_codec::http::ConsoleRequest;
 use cmtp_codec::inner_calls::{EndedCall, Joiner, Parents, outer_api};
-use cmtp_codec::journal::{Degree, MaskedDigest};
+use cmtp_codec::journal::{Degree, MaskedDigest, SettingReader};
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_server_node::replica::is_importing;
 use cmtp_server_store::journal::{
@@ -143,6 +143,7 @@ impl<'a> Plan<'a> {
         let person = subject.person_name();
         let mut key_names = Vec::new();
         let mut config = None;
+        let mut settings = SettingReader::default();
         let mut joiner = Joiner::default();
         let check = inspect(journal, node, &scope, search, |entry, mention| {
             erasure.program.reads(Some(entry.index));
@@ -165,8 +166,10 @@ impl<'a> Plan<'a> {
                     let target = "the name of a removed API key".to_owned();
                     key_names.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
                 }
-                if entry.entry.entry_type == EntryType::CONFIG {
-                    config = Some((entry.index, content.clone()));
+                if entry.entry.setting() == Some(EntryType::CONFIG)
+                    && let Some(whole) = settings.expand(entry.entry.entry_type, content.clone())
+                {
+                    config = Some((entry.index, whole));
                 }
             }
             let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };

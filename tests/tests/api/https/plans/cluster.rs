@@ -1,8 +1,10 @@
 //! Plans and expiries in a cluster, whose keys are in its `config` entries.
 
+use std::fs;
+
 use cmtp_spec::EntryType;
 use cmtp_tests::cluster::{Cluster, succeeds};
-use cmtp_tests::notes::notes;
+use cmtp_tests::notes::{notes, notes_by_index};
 use cmtp_tests::reserve_port;
 use cmtp_tests::witness::until;
 use serde_json::json;
@@ -52,4 +54,56 @@ fn plans_and_expiries_apply_and_a_restore_keeps_the_groups() {
     succeeds(&cluster[1], &["restore", &backup, "--root", &cluster.root()]);
     assert_eq!(listed(&cluster[1], "acme")[0]["groups"], json!(["api_key/free", "api_key/shop"]));
     assert_eq!(listed(&cluster[1], "bob")[0]["expires"], 7_258_118_400_u64);
+}
+
+#[test]
+fn changes_of_large_settings_are_differences_that_a_start_an_erasure_and_a_restore_apply() {
+    // [JRN-28] [JRN-29] [CLU-25] [CLU-49] [CLU-51] [LOG-30]
+    let upstream = Upstream::start();
+    let port = reserve_port();
+    let address = format!("127.0.0.1:{port}");
+    let names: String = (0..300).map(|it| format!("\"name-{it}.mcom\" = \"0xS:echo\"\n")).collect();
+    let config = config(PLANS, "").replace("UPSTREAM", &upstream.url()) + "\n[names]\n" + &names;
+    let mut cluster = Cluster::single_node(&config.replace("PORT", &port.to_string()), None);
+    let removed = add_key(&cluster[1], &["carol"]);
+    let comments: String = (0..1_000).map(|it| format!("// Line {it}.\n")).collect();
+    fs::write(cluster[1].data().join("policies/large.cedar"), comments).unwrap();
+    cluster.init();
+    let status = |key: &str| with(key, "GET /").try_to(&address).ok().map(|it| it.status());
+    until("the member serves", || status(&removed).filter(|it| *it == 200));
+    let member = &cluster[1];
+    let backup = cluster.file("backup").display().to_string();
+    succeeds(member, &["backup", &backup]);
+    let whole = [EntryType::CONFIG, EntryType::POLICY].map(|it| notes_by_index(member, it));
+    let kinds = [EntryType::CONFIG_DIFFERENCE, EntryType::POLICY_DIFFERENCE];
+    let before = kinds.map(|it| notes_by_index(member, it).len());
+
+    let added = add_key(member, &["dave"]);
+    succeeds(member, &["api-key", "remove", "carol", "--for", "shop"]);
+    for target in ["shop/a", "shop/b"] {
+        succeeds(member, &["policy", "allow", target, "--user", "api_key/dave"]);
+        succeeds(member, &["cluster", "apply", "--yes"]);
+    }
+    assert_eq!([EntryType::CONFIG, EntryType::POLICY].map(|it| notes_by_index(member, it)), whole);
+    for (kind, before) in kinds.into_iter().zip(before) {
+        let sizes =
+            Vec::from_iter(notes_by_index(member, kind).values().skip(before).map(Vec::len));
+        assert!(sizes.len() == 2 && sizes.iter().all(|it| *it < 700), "{kind}: {sizes:?}");
+    }
+
+    let in_force = succeeds(member, &["policy", "check"]);
+    assert!(in_force.contains("allow#1"), "{in_force}");
+    cluster.stop(1);
+    assert_eq!(succeeds(&cluster[1], &["policy", "check"]), in_force);
+    cluster[1].restart();
+    until("the member serves again", || status(&added).filter(|it| *it == 200));
+    assert_eq!(status(&removed), Some(401));
+    let erase = ["erase", "--forget", "--user", "api_key/carol", "--for", "shop", "--dry-run"];
+    let plan = succeeds(&cluster[1], &erase);
+    assert!(plan.contains("name of a removed API key"), "{plan}");
+
+    cluster.stop(1);
+    succeeds(&cluster[1], &["restore", &backup, "--root", &cluster.root(), "--keep-api-keys"]);
+    let keys = succeeds(&cluster[1], &["api-key", "list", "--for", "shop"]);
+    assert!(!keys.contains("carol"), "{keys}");
 }

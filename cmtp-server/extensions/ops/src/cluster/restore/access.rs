@@ -33,14 +33,17 @@ enum Source {
 }
 
 impl LaterAccess {
-    /// Takes the policies or peers in `record`. Returns whether it has any.
-    pub(super) fn add_note(&mut self, record: &Record) -> bool {
-        let source = match record.entry.entry_type {
-            EntryType::POLICY => &mut self.policies,
-            EntryType::PEERS => &mut self.peers,
+    /// Takes the policies or peers in `record`, which has the whole version `setting` if it has policies. Returns
+    /// whether it has any.
+    pub(super) fn add_note(&mut self, record: &Record, setting: Option<&Bytes>) -> bool {
+        let (source, note) = match record.entry.entry_type {
+            EntryType::POLICY | EntryType::POLICY_DIFFERENCE => {
+                (&mut self.policies, setting.cloned())
+            }
+            EntryType::PEERS => (&mut self.peers, record.hidden.content(&record.entry.seal)),
             _ => return false,
         };
-        let Some(note) = record.hidden.content(&record.entry.seal) else { return false };
+        let Some(note) = note else { return false };
         *source = Some(Source::Note(note));
         true
     }

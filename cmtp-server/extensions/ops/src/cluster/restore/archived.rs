@@ -8,7 +8,7 @@ use cmtp_client_audit::archive::{Archive, NodeArchive};
 use cmtp_client_audit::{Audit, AuditError, AuditOptions, Journal, Next, unreadable};
 use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::fleet::{Certificate, NodeState};
-use cmtp_codec::journal::{Commit, Degree, Record};
+use cmtp_codec::journal::{Commit, Degree, Record, SettingReader};
 use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 use cmtp_codec::{KeyList, Mark, PublicKey, Verified};
 use cmtp_journal::base;
@@ -46,6 +46,7 @@ pub(super) struct LastNotes {
     pub(super) policy: LastNote,
     pub(super) peers: LastNote,
     pub(super) keys: LastNote,
+    settings: SettingReader,
 }
 
 /// The last note of one type.
@@ -67,14 +68,17 @@ impl Extended {
 
 impl LastNotes {
     fn add(&mut self, record: &Record) {
-        let note = match record.entry.entry_type {
+        let note = match record.entry.setting().unwrap_or(record.entry.entry_type) {
             EntryType::CONFIG => &mut self.config,
             EntryType::POLICY => &mut self.policy,
             EntryType::PEERS => &mut self.peers,
             EntryType::KEYS => &mut self.keys,
             _ => return,
         };
-        let content = record.hidden.content(&record.entry.seal);
+        let content = match self.settings.read(record) {
+            Some(setting) => setting.content,
+            None => record.hidden.content(&record.entry.seal),
+        };
         *note = content.map_or(LastNote::Unreadable, LastNote::Content);
     }
 

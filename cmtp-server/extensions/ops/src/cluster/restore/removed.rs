@@ -8,9 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive};
 use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
-use cmtp_codec::PublicKey;
-use cmtp_codec::journal::Record;
+use cmtp_codec::journal::SettingReader;
 use cmtp_codec::team::{Team, TeamEntry};
+use cmtp_codec::{Entry, PublicKey};
 use cmtp_server_core::config::{ApiKey, ApiKeyFault, ApiKeyFile, JOURNAL, api_keys_of};
 use cmtp_server_node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
 use cmtp_server_node::repeat::Removals;
@@ -265,22 +265,29 @@ impl Removed {
     fn read_journal(&mut self, directory: &Path, node: PublicKey, since: u64) -> Option<u64> {
         let journal = Journal::open(&directory.join(JOURNAL), RecordKeys::Beside).ok();
         let mut journal = journal.filter(|it| it.node() == node)?;
-        // A clock that was set back gives many entries the same time. Repeating one is harmless.
-        let is_later = |record: &&Record| record.entry.time >= since;
+        let mut settings = SettingReader::default();
+        let mut is_intact = true;
         let mut last = 0;
         loop {
             match journal.read().ok()? {
                 Next::Commit(commit) => {
                     last = commit.time;
                     self.follows_backup |= last == since;
-                    for record in commit.pieces.iter().filter(is_later) {
+                    for record in &commit.pieces {
+                        let setting = settings.read(record).and_then(|it| it.content);
+                        // A clock that was set back gives many entries the same time. Repeating one is harmless.
+                        if record.entry.time < since {
+                            continue;
+                        }
+                        is_intact &= setting.is_some() || !record.entry.is_difference();
                         self.entries.add(record);
-                        self.follows_backup |= self.access.add_note(record);
-                        cluster_keys(record).into_iter().flatten().for_each(|it| self.add_own(it));
+                        self.follows_backup |= self.access.add_note(record, setting.as_ref());
+                        let keys = setting.and_then(|it| cluster_keys(record.entry, &it));
+                        keys.into_iter().flatten().for_each(|it| self.add_own(it));
                     }
                 }
                 Next::FileEnd => {}
-                Next::End => return Some(last),
+                Next::End => return is_intact.then_some(last),
                 _ => return None,
             }
         }
@@ -303,14 +310,11 @@ pub(super) fn read_team(data: &Path) -> Result<Team, AuditError> {
     }
 }
 
-/// [DOR-25] Returns the API keys in a cluster's `config` entry.
-fn cluster_keys(record: &Record) -> Option<impl Iterator<Item = KeysAt>> {
-    let entry = Some(record.entry).filter(|it| it.entry_type == EntryType::CONFIG)?;
-    let keys = api_keys_of(str::from_utf8(&record.hidden.content(&entry.seal)?).ok()?).ok()??;
-    Some(
-        keys.into_iter()
-            .map(move |(api, keys)| KeysAt::new(api, keys, Micros(entry.time).seconds())),
-    )
+/// [DOR-25] Returns the API keys in the `setting` of `entry`, if that is a cluster's configuration.
+fn cluster_keys(entry: Entry, setting: &[u8]) -> Option<Vec<KeysAt>> {
+    let config = Some(setting).filter(|_| entry.setting() == Some(EntryType::CONFIG))?;
+    let keys = api_keys_of(str::from_utf8(config).ok()?).ok()??.into_iter();
+    Some(keys.map(|(api, keys)| KeysAt::new(api, keys, Micros(entry.time).seconds())).collect())
 }
 
 /// The file with the time of a restore that did not know all removals, in microseconds since 1970.

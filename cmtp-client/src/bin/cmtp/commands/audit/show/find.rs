@@ -10,7 +10,9 @@ use cmtp_client::audit::search::{Content, Names, Request};
 use cmtp_client::program::Progress;
 use cmtp_client::text::{self, PROOF_LINK};
 use cmtp_client_audit::archive::{ArchiveError, Seeker, Start};
-use cmtp_codec::journal::{Commit, Masked, MessageReader, Record, Sealers};
+use cmtp_codec::journal::{
+    Commit, Masked, MessageReader, Record, RecordedSetting, Sealers, SettingReader,
+};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Frame, KeyList, Link};
 use cmtp_spec::EntryType;
@@ -147,7 +149,11 @@ fn seek_first_entries(
         }
         let record = record
             .ok_or_else(|| anyhow!("{}: there is no entry {index}", source.path.display()))?;
-        begins.extend(begin_of(index, record, notes)?);
+        // A difference needs the versions before it.
+        if record.entry.is_difference() {
+            return Ok(None);
+        }
+        begins.extend(begin_of(index, record, SettingReader::default().read(record), notes)?);
     }
     Ok(Some(begins))
 }
@@ -158,9 +164,14 @@ fn no_message(source: &Source, id: &Uuid) -> Failure {
 }
 
 /// Returns the first entry of the message that the entry `index` belongs to, or adds it to `notes`.
-fn begin_of(index: u64, record: &Record, notes: &mut Vec<Note>) -> Outcome<Option<u64>> {
-    if let Some(note) = Note::read(index, record)? {
-        notes.push(note);
+fn begin_of(
+    index: u64,
+    record: &Record,
+    setting: Option<RecordedSetting>,
+    notes: &mut Vec<Note>,
+) -> Outcome<Option<u64>> {
+    if let Some(setting) = setting {
+        notes.push(Note::new(index, record.entry, setting)?);
         return Ok(None);
     }
     let entry_type = record.entry.entry_type;
@@ -239,6 +250,7 @@ fn first_entries(source: &Source, entries: &[u64], notes: &mut Vec<Note>) -> Out
     let (mut wanted, mut begins) = (entries.to_vec(), Vec::new());
     wanted.sort_unstable_by(|left, right| right.cmp(left));
     wanted.dedup();
+    let mut settings = SettingReader::default();
     while let Some(&next) = wanted.last() {
         if commits.journal.base().is_pruned(next) {
             return Err(commits.unless_damaged(anyhow!("{path}: entry {next} is gone").into()));
@@ -249,8 +261,9 @@ fn first_entries(source: &Source, entries: &[u64], notes: &mut Vec<Note>) -> Out
             return Err(commits.unless_damaged(missing.into()));
         };
         for (index, record) in (commit.first..).zip(&commit.pieces) {
+            let setting = settings.read(record);
             if wanted.pop_if(|next| *next == index).is_some() {
-                begins.extend(begin_of(index, record, notes)?);
+                begins.extend(begin_of(index, record, setting, notes)?);
             }
         }
     }

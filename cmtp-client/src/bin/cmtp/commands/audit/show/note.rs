@@ -1,8 +1,8 @@
 //! A `config` or `policy` entry, as text and as JSON.
 
 use anyhow::anyhow;
-use cmtp_codec::journal::Record;
-use cmtp_codec::{Digest, Entry, PolicyFiles};
+use cmtp_codec::journal::RecordedSetting;
+use cmtp_codec::{Entry, PolicyFiles};
 use cmtp_spec::EntryType;
 use cmtp_view::value;
 use serde_json::{Map, Value, json};
@@ -19,21 +19,16 @@ pub(super) struct Note {
 }
 
 impl Note {
-    /// Reads the entry `index`. Returns `None` if it has another type.
-    pub(super) fn read(index: u64, record: &Record) -> Outcome<Option<Self>> {
-        let entry = record.entry;
-        if !matches!(entry.entry_type, EntryType::CONFIG | EntryType::POLICY) {
-            return Ok(None);
-        }
+    /// Converts the entry `index`, which has `setting`.
+    pub(super) fn new(index: u64, entry: Entry, setting: RecordedSetting) -> Outcome<Self> {
         let damaged = || {
             Failure::invalid(anyhow!(
                 "entry {index} can't be read; check that the keys belong to this archive, and run `cmtp audit verify`"
             ))
         };
-        let content = record.hidden.content(&entry.seal).filter(|it| Digest::of(it) == entry.seal);
-        let content = content.ok_or_else(damaged)?;
+        let content = setting.content.ok_or_else(damaged)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let files = match entry.entry_type {
+        let files = match setting.kind {
             EntryType::CONFIG => vec![("cmtpd.toml".to_owned(), text(&content))],
             _ if content.is_empty() => Vec::new(),
             _ => {
@@ -41,7 +36,7 @@ impl Note {
                 files.iter().map(|(name, bytes)| (name.to_owned(), text(bytes))).collect()
             }
         };
-        Ok(Some(Self { index, entry, files }))
+        Ok(Self { index, entry, files })
     }
 
     /// Formats the entry. The text of each file is escaped and indented, so it can't pass for a heading.
