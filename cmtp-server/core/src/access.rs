@@ -7,7 +7,6 @@
 
 pub mod issuers;
 pub mod listener_policy;
-pub mod local_apis;
 pub(crate) mod local_caller;
 pub mod peers;
 pub mod policies;

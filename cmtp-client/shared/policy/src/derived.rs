@@ -3,9 +3,43 @@
 //!
 //! Journals keep these texts, so [`is_derived`] must accept every form that a release has written.
 
+use std::path::Path;
+
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_spec::binding;
+
+use crate::{Policies, PolicyError, read_policy_folder};
+
+/// Loads the policies in `dir`, and adds a `permit` for each of `apis` that they do not name. Policies
+/// that are `active` are not parsed again.
+///
+/// The added file is journalled with the others, so auditors reach the same decisions. It is never
+/// written to `dir`, where it would stay in force after the node moves to a public address.
+///
+/// # Errors
+/// [`PolicyError`] gives the directory, file, line, cause and fix.
+pub fn load_policies(
+    dir: &Path,
+    apis: &[ApiName],
+    active: &Policies,
+) -> Result<Policies, PolicyError> {
+    let mut files = read_policy_folder(dir)?;
+    let own = Policies::reusing(&files, &[active]).map_err(|error| error.in_folder(dir))?;
+    let is_named = |api: &ApiName| {
+        let root = api.root().to_string();
+        let is_inside = |rest: &str| rest.is_empty() || rest.starts_with(':');
+        // A door's users are on other machines.
+        own.doors().iter().any(|door| door.api == *api)
+            || own.resources().any(|resource| resource.strip_prefix(&root).is_some_and(is_inside))
+    };
+    let open = Vec::from_iter(apis.iter().filter(|api| !is_named(api)).cloned());
+    if open.is_empty() || !own.is_enabled() {
+        return Ok(own);
+    }
+    files.insert(LOCAL_FILE, local_apis(&open))?;
+    Policies::reusing(&files, &[&own]).map_err(|error| error.in_folder(dir))
+}
 
 /// Returns the whole of [`LOCAL_FILE`], which opens `apis` to the users of the node's machine.
 pub fn local_apis(apis: &[ApiName]) -> String {

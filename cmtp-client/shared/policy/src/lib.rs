@@ -28,6 +28,8 @@ mod readings;
 mod representatives;
 #[cfg(feature = "cedar")]
 mod spelling;
+#[cfg(unix)]
+mod stamps;
 mod subject;
 #[cfg(all(test, feature = "cedar"))]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -49,6 +51,8 @@ pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };
 pub use crate::readings::Readings;
+#[cfg(unix)]
+pub use crate::stamps::Stamps;
 pub use crate::subject::{Subject, SubjectTooLarge};
 
 /// A validated policy set, or [no policies](Self::none).

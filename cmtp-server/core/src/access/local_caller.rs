@@ -1,9 +1,9 @@
 //! The check that keeps a local API closed to other machines.
 
 use cmtp_codec::Fqmn;
+use cmtp_policy::derived::LOCAL_ID;
 use cmtp_server_store::refusal::Refusal;
 
-use crate::access::local_apis::POLICY_ID;
 use crate::access::rule::Access;
 use crate::access::token::TokenKind;
 
@@ -15,7 +15,7 @@ pub(crate) fn check_local_caller(
 ) -> Result<(), Refusal> {
     // Anyone can log in, but every other token is the operator's choice.
     let is_login = matches!(access.token.kind(), TokenKind::Session(_));
-    if !is_login || access.policy_caller.decide(target).policies != [POLICY_ID] || is_local() {
+    if !is_login || access.policy_caller.decide(target).policies != [LOCAL_ID] || is_local() {
         return Ok(());
     }
     Err(Refusal::forbidden(format!(

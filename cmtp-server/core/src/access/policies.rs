@@ -1,18 +1,19 @@
 //! The active policy set, reloaded from its directory. See `cmtp-spec/spec/23-policies.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use cmtp_base::files::{Existing, FileStamp, create_whole_directory, write_whole};
+use cmtp_base::files::{Existing, create_whole_directory, write_whole};
 use cmtp_codec::http::{ApiName, ApiUrl};
 use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Digest, Fqmn, PublicKey};
+use cmtp_policy::derived::{LOCAL_ID, load_policies};
 use cmtp_policy::{
     DEFAULT_POLICIES, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, PolicyError, Question,
-    Subject, is_policy_file, passed_over,
+    Stamps, Subject, passed_over,
 };
 use cmtp_server_store::ledger::{Ledger, RebuildError};
 use cmtp_server_store::refusal::Refusal;
@@ -25,7 +26,6 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, watch};
 
 use crate::access::listener_policy::ListenerPolicy;
-use crate::access::local_apis::{load_policies, log_if_open};
 use crate::access::peers::Peer;
 use crate::access::sessions::Sessions;
 use crate::config::Config;
@@ -186,7 +186,7 @@ impl ActivePolicies {
                 "created the policy directory; policies apply in addition to token scopes, so review default.cedar"
             );
         }
-        let initial = stamps(&dir);
+        let initial = Stamps::of(&dir);
         let local_apis = config.local_apis();
         let policies = match load_policies(&dir, &local_apis, &Policies::none()) {
             Err(_missing) if !IS_BUILT_IN && !dir.exists() => Policies::none(),
@@ -216,7 +216,7 @@ impl ActivePolicies {
 
     /// Starts from the set in a cluster's journal. No directory is watched.
     pub fn replicated(policies: Policies) -> Self {
-        let none = Stamps::Files(BTreeMap::new());
+        let none = Stamps::default();
         let watcher = Watcher {
             last: none.clone(),
             loaded: none,
@@ -441,38 +441,10 @@ impl ActivePolicies {
 
     async fn stamps(&self) -> Stamps {
         let dir = self.dir.clone();
-        let scanning = tokio::task::spawn_blocking(move || stamps(&dir));
+        let scanning = tokio::task::spawn_blocking(move || Stamps::of(&dir));
         // If the task panicked, treat the directory as unreadable.
-        scanning.await.unwrap_or(Stamps::Unreadable(io::ErrorKind::Other))
+        scanning.await.unwrap_or_default()
     }
-}
-
-/// A snapshot of a directory's metadata, used to detect changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Stamps {
-    Files(BTreeMap<String, FileStamp>),
-    Unreadable(io::ErrorKind),
-}
-
-fn stamps(dir: &Path) -> Stamps {
-    let read = || -> io::Result<BTreeMap<String, FileStamp>> {
-        let mut found = BTreeMap::new();
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            // Ignored files are included, so that the warning about them is logged promptly.
-            if name.starts_with('.') {
-                continue;
-            }
-            let metadata = match fs::metadata(&path) {
-                Err(_unread) if !is_policy_file(&name) => continue,
-                metadata => metadata?,
-            };
-            found.insert(name, FileStamp::new(&metadata));
-        }
-        Ok(found)
-    };
-    read().map_or_else(|error| Stamps::Unreadable(error.kind()), Stamps::Files)
 }
 
 /// Creates the directory and its file in one step. An empty directory denies everything, and is never filled again.
@@ -498,7 +470,13 @@ fn log_active(dir: &Path, policies: &Policies) {
     for misspelled in policies.misspelled() {
         tracing::warn!(folder = %dir, %misspelled, "{MATCHES_NOTHING}");
     }
-    log_if_open(policies);
+    if policies.ids().any(|id| id == LOCAL_ID) {
+        tracing::info!(
+            policy = LOCAL_ID,
+            "every user of this machine may read and write the APIs of --api that none of your policies names; \
+             to limit that, run `cmtpd policy allow`"
+        );
+    }
 }
 
 /// Name of the example file in a new policy directory.
@@ -511,6 +489,8 @@ const INTERVAL: Duration = Duration::from_millis(limits::POLICY_INTERVAL_MS);
 #[cfg(all(test, feature = "cedar"))]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

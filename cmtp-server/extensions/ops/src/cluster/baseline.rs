@@ -8,7 +8,7 @@ use std::time::Duration;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::Digest;
 use cmtp_policy::Policies;
-use cmtp_server_core::access::local_apis::load_policies;
+use cmtp_policy::derived::load_policies;
 use cmtp_server_core::config::{CLUSTER, Config, shared_part};
 use cmtp_server_node::epoch::SharedSettings;
 use cmtp_server_node::peer_files::read_peers;

@@ -8,8 +8,8 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PolicyFiles;
 use cmtp_codec::journal::Record;
 use cmtp_codec::mesh::PeerList;
+use cmtp_policy::derived::LOCAL_FILE;
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::access::local_apis::LOCAL_POLICY_FILE;
 use cmtp_server_core::config::Config;
 use cmtp_server_node::backup::files::copy_dir;
 use cmtp_server_node::peer_files::{PEERS, write_peer};
@@ -86,7 +86,7 @@ pub(super) fn write_policies(staging: &Path, listing: &Bytes) -> io::Result<()> 
     fs::create_dir(&directory)?;
     files
         .iter()
-        .filter(|(name, _)| ![ListenerPolicy::FILE, LOCAL_POLICY_FILE].contains(name))
+        .filter(|(name, _)| ![ListenerPolicy::FILE, LOCAL_FILE].contains(name))
         .try_for_each(|(name, text)| write_whole(&directory.join(name), text, Existing::Replace))
 }
 
