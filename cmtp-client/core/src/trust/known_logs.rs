@@ -188,7 +188,12 @@ impl KnownLogs {
     pub fn last(&self, node: &PublicKey) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         match (seen.get(node), &self.store) {
-            (Some(last), _) => Ok(Some(last.clone())),
+            (Some(last), None) => Ok(Some(last.clone())),
+            // Another process or tab may have stored a newer one, which the node must continue too.
+            (Some(last), Some(store)) => Ok(Some(match read(&store.path(node)) {
+                Ok(Some(stored)) if order(&stored) > order(last) => stored,
+                _ => last.clone(),
+            })),
             (None, None) => Ok(None),
             (None, Some(store)) => read(&store.path(node)),
         }
@@ -315,14 +320,16 @@ pub fn adopt_checkpoint(
     node: &PublicKey,
     note: &SignedCheckpoint,
 ) -> Result<(), KnownLogsError> {
-    let order = |it: &SignedCheckpoint| {
-        let Checkpoint { origin, size, .. } = it.untrusted();
-        (parse_log_origin(origin).map(|(_, number)| number), *size)
-    };
     if logs.last(node)?.is_none_or(|last| order(&last) < order(note)) {
         let _or_stored_meanwhile = logs.store(node, note)?;
     }
     Ok(())
+}
+
+/// Returns the number of a checkpoint's log, and its size.
+fn order(note: &SignedCheckpoint) -> (Option<u32>, u64) {
+    let Checkpoint { origin, size, .. } = note.untrusted();
+    (parse_log_origin(origin).map(|(_, number)| number), *size)
 }
 
 /// Returns whether a verified checkpoint should replace the `last` one.
@@ -475,3 +482,27 @@ pub enum KnownLogsError {
 
 const DIRECTORY: &str = "logs";
 const EVIDENCE: &str = "evidence";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use data_encoding::BASE64;
+
+    use super::*;
+
+    #[test]
+    fn a_running_client_takes_the_newer_checkpoint_of_another() {
+        // [QUI-28]
+        let directory = tempfile::tempdir().unwrap();
+        let home = Home::new(directory.path());
+        let persona = Arc::new(Identity::from_seed(&[1; 32]).unwrap());
+        let [running, other] = [(); 2].map(|()| KnownLogs::in_home(&home, Arc::clone(&persona)));
+        let node = persona.did();
+        for (logs, size) in [(&running, 10), (&other, 50)] {
+            let root = BASE64.encode(&[7; 32]);
+            let note = format!("log\n{size}\n{root}\n\n\u{2014} log {}\n", BASE64.encode(&[7; 68]));
+            adopt_checkpoint(logs, &node, &SignedCheckpoint::parse(&note).unwrap()).unwrap();
+            assert_eq!(running.last(&node).unwrap().unwrap().untrusted().size, size);
+        }
+    }
+}
