@@ -335,9 +335,13 @@ class Commands(Signed):
         stolen.line.cut()
         self.fleet("retire", stolen.name, "--revoke", "--yes")
         self.cmtp("call", f"{self.direct(stolen)}/0xS:echo")
+        connected = cmtp.connect(self.direct(stolen))
+        self.addCleanup(connected.close)
         roster = self.folder / f".config/cmtp/archives/{self.pin.removeprefix('fleet:')}.roster"
         until("the caller has the roster", lambda: self.cmtp("call", f"{self.direct(other)}/0xS:echo") and roster.exists())
         self.assertIn("has revoked the node", self.cmtp("call", f"{self.direct(stolen)}/0xS:echo", code=3).stderr)
+        with self.assertRaisesRegex(cmtp.CmtpError, "has revoked the node"):
+            until("a connected client leaves the node", lambda: connected.call("0xS:echo") is None)
         roster.write_text("damaged")
         self.assertIn("can't read the roster", self.cmtp("call", f"{self.direct(stolen)}/0xS:echo", code=3).stderr)
         foreign = self.run_program("cmtpd", "fleet", "init", self.folder / "foreign.key").stdout.strip()
