@@ -22,7 +22,7 @@ use crate::terminal::say;
 /// Prints one line per event. A pipe or file gets the text unchanged, except that line ends become
 /// \n and \r; --json is exact. After a lost connection, the command resumes after its last event.
 /// It reports expired events on standard error. It exits 1 if a restore from a backup invalidated
-/// its position, and 0 when its output is closed.
+/// its position, 3 after an outage of 30 seconds, and 0 when its output is closed.
 ///
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen --from 1 --count 10 --json
