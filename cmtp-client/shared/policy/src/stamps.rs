@@ -34,6 +34,12 @@ impl Stamps {
         };
         Self(read().map_err(|error| error.kind()))
     }
+
+    /// Returns whether both are readable, and equal apart from `file`.
+    pub fn is_same_except(&self, other: &Self, file: &str) -> bool {
+        let (Ok(own), Ok(other)) = (&self.0, &other.0) else { return false };
+        own.iter().filter(|it| it.0 != file).eq(other.iter().filter(|it| it.0 != file))
+    }
 }
 
 impl Default for Stamps {

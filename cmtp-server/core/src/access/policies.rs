@@ -324,9 +324,7 @@ impl ActivePolicies {
     pub async fn load_written(&self, ledger: &Ledger, file: &str) {
         let mut watcher = self.watcher.lock().await;
         let now = self.stamps().await;
-        if let (Stamps::Files(old), Stamps::Files(new)) = (&watcher.loaded, &now)
-            && old.iter().filter(|it| it.0 != file).eq(new.iter().filter(|it| it.0 != file))
-        {
+        if watcher.loaded.is_same_except(&now, file) {
             watcher.last = now;
             self.load(ledger, &mut watcher).await;
         }
