@@ -111,8 +111,7 @@ impl Requests {
 async fn accept_all(data: PathBuf, sender: UnboundedSender<Request>) {
     let mut logged = BTreeSet::new();
     // Without it, or for a rename on another machine, the next poll finds the request.
-    let renames =
-        watch_renames(&data).and_then(|it| AsyncFd::with_interest(it, Interest::READABLE)).ok();
+    let renames = watch_renames(&data).and_then(register).ok();
     loop {
         let data = data.clone();
         let waiting = spawn_blocking(move || list(&data)).await.unwrap_or_default();
@@ -134,6 +133,14 @@ async fn accept_all(data: PathBuf, sender: UnboundedSender<Request>) {
         }
         let _or_polls = timeout(REQUEST_INTERVAL, next_rename(renames.as_ref())).await;
     }
+}
+
+#[expect(
+    deprecated,
+    reason = "it is sound for a `File`, which owns its descriptor, and its successor is `unsafe`"
+)]
+fn register(renames: File) -> io::Result<AsyncFd<File>> {
+    AsyncFd::with_interest(renames, Interest::READABLE)
 }
 
 /// Waits for a rename, or forever if there is no way to notice one.
@@ -199,7 +206,7 @@ mod tests {
         fs::create_dir(data.path().join(JOURNAL)).unwrap();
         // A test of the fallbacks has only the poll.
         let Ok(renames) = watch_renames(data.path()) else { return };
-        let renames = AsyncFd::new(renames).unwrap();
+        let renames = register(renames).unwrap();
         let _request = create(data.path(), Builder::new().prefix(PREFIX)).unwrap();
         timeout(TIMEOUT, next_rename(Some(&renames))).await.unwrap();
     }
