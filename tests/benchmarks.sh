@@ -221,6 +221,14 @@ sdk_speed() {
     "$CMTP_PYTHON" -B tests/bench/sdk.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite waits "each feature's time by interface, input size and round trip, compared with curl, etcd and JetStream; as root"
+waits() {
+    tests/install python javascript system grpc
+    cargo build --release --workspace --locked --lib --bins
+    "$CMTP_VENV/bin/python" -B tests/bench/waits.py "$CARGO_TARGET_DIR/release" --etcd "$CMTP_GRPC_TOOLS" \
+        ${CMTP_ONLY:+--only "$CMTP_ONLY"} 9>&-
+}
+
 named_suite advisories "known vulnerabilities in the Rust dependencies; needs the network"
 advisories() {
     tests/install deny

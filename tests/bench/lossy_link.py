@@ -14,13 +14,15 @@ from contextlib import ExitStack
 from door import run
 
 NEAR, FAR = "10.9.0.1", "10.9.0.2"
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+TUNSETIFF, IFF_TUN, IFF_NO_PI, IFF_VNET_HDR = 0x400454CA, 0x0001, 0x1000, 0x4000
+TUNSETOFFLOAD, TUN_F_CSUM, TUN_F_TSO4, TUN_F_USO4, TUN_F_USO6 = 0x400454D0, 0x01, 0x02, 0x20, 0x40
 
 
 class LossyLink(ExitStack):
     """Joins this process's network, at `NEAR`, to a new one. A command that begins with `far` runs in the new one.
 
-    The link drops each IP packet, in either direction, with the probability `loss`.
+    The link drops each IP packet, in either direction, with the probability `loss`. A link without loss needs
+    Linux 6.2. It carries each burst of TCP or UDP segments in one piece, which makes it many times faster.
     """
 
     def __init__(self, round_trip: float, loss: float) -> None:
@@ -46,7 +48,9 @@ class LossyLink(ExitStack):
     def open_device(self, name: str) -> int:
         device = os.open("/dev/net/tun", os.O_RDWR)
         self.callback(os.close, device)
-        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI))
+        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI | IFF_VNET_HDR))
+        if not self.loss:
+            fcntl.ioctl(device, TUNSETOFFLOAD, TUN_F_CSUM | TUN_F_TSO4 | TUN_F_USO4 | TUN_F_USO6)
         return device
 
     def carry(self) -> None:
@@ -56,7 +60,7 @@ class LossyLink(ExitStack):
         while not self.stopped.is_set():
             wait = max(queue[0][0] - time.monotonic(), 0) if queue else 0.1
             for end in select.select(self.ends, [], [], wait)[0]:
-                packet = os.read(end, 1 << 16)
+                packet = os.read(end, 1 << 17)
                 self.packets += 1
                 if chance.random() < self.loss:
                     self.dropped += 1

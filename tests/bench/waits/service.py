@@ -1,0 +1,31 @@
+"""The NATS services of waits.py:  service.py URL"""
+
+import asyncio
+import sys
+
+import nats
+
+
+async def serve() -> None:
+    client = await nats.connect(sys.argv[1])
+
+    async def echo(request):
+        await client.publish(request.reply, request.data)
+
+    async def stream(request):
+        count = request.subject.split(".")[-1]
+        for number in range(int(count)):
+            await client.request(request.reply, f"item {number}\n".encode(), 10)
+        await client.publish(request.reply, b"", headers={"cmtp-chunks": count})
+
+    async def order(request):
+        subject = request.headers["cmtp-via"] + "stock.reserve"
+        replies = [await client.request(subject, b"item\n", 10) for _ in range(int(request.subject.split(".")[-1]))]
+        await client.publish(request.reply, b"".join(it.data for it in replies))
+
+    for subject, handler in {"shop.echo": echo, "stock.reserve": echo, "shop.stream.*": stream, "shop.order.*": order}.items():
+        await client.subscribe(subject, "q", handler)
+    await asyncio.Event().wait()
+
+
+asyncio.run(serve())
