@@ -20,7 +20,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -163,7 +163,7 @@ def start(servers: Servers, shell: Shell, programs: Path) -> None:
     Path("doors").mkdir(0o700)
     ready = """cmtp call shop/echo --data hi; curl --unix-socket $DOOR http://localhost/bytes/1; etcdctl get any
         curl $SHOP/echo -d hi -H "authorization: Bearer $SHOP_KEY" """
-    log = servers.enter_context(open("start.log", "w"))
+    log = servers.enter_context(Path("start.log").open("w"))
     for place in HOSTS:
         shell.start(servers, "cmtp door --for web --socket $DOOR --write 'web/**' --keep $DOOR.proofs", place, {}, stdout=log, stderr=log)
         try:
@@ -172,7 +172,7 @@ def start(servers: Servers, shell: Shell, programs: Path) -> None:
             sys.exit(f"the servers are not ready:\n{Path('start.log').read_text(errors='replace')[-2000:]}")
 
 
-def measure(shell: Shell, feature: Feature, commands: dict[str, str], place: str, size: int) -> dict[str, float | Failed]:
+def measure(shell: Shell, feature: Feature, commands: Mapping[str, str], place: str, size: int) -> dict[str, float | Failed]:
     """Returns the seconds of each command. The commands take turns."""
     variables = {"N": str(size), "OLD": next(shell.names)}
     has_target = any(it[:3] == (feature.name, place, size) for it in TARGETS)
@@ -200,7 +200,7 @@ def compare(shell: Shell, feature: Feature, place: str, only: str) -> Iterator[t
     if not chosen:
         return
     sizes = feature.sizes[place]
-    results = [measure(shell, feature, chosen | feature.peer, place, it) for it in sizes]
+    results = [measure(shell, feature, {**chosen, **feature.peer}, place, it) for it in sizes]
     peer = next(iter(feature.peer), "")
     theirs = [it[peer] for it in results] if peer else []
     for name in chosen:

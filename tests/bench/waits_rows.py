@@ -4,7 +4,8 @@ $N is the size of the input. $OLD names a file, key or channel that the feature'
 name. $UPSTREAM is the API itself over TLS, and $WEB and $SHOP are APIs at the node's HTTPS listener.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 NEAR, FAR = "loopback", "50 ms"
@@ -22,10 +23,10 @@ class Feature(NamedTuple):
     check: Check
     interfaces: dict[str, str]
     # At most one name and command.
-    peer: dict[str, str] = {}
+    peer: Mapping[str, str] = MappingProxyType({})
     # Runs on loopback, once for each size. What it starts in the background lives until that size is measured.
     setup: str = ""
-    # Runs once a command has printed `caught-up`. The time is from then until the command prints `the-end`.
+    # Runs on loopback once a command has printed `caught-up`. The time is from then until the command prints `the-end`.
     trigger: str = ""
 
 
@@ -87,8 +88,8 @@ def jetstream(job: str) -> dict[str, str]:
     return {"JetStream": f"python jetstream.py {job} $OLD"}
 
 
-def etcd_batch(prefix: str, keys: str = "$N", value: str = "x") -> str:
-    return f"{{ echo; seq {keys} | sed \"s|.*|put {prefix}/item& {value}|\"; echo; echo; }} | etcdctl txn"
+def etcd_batch(prefix: str, keys: str = "$N") -> str:
+    return f"{{ echo; seq {keys} | sed \"s|.*|put {prefix}/item& x|\"; echo; echo; }} | etcdctl txn"
 
 
 def batch(prefix: str, keys: str = "$N") -> str:
@@ -110,12 +111,12 @@ MINE = "cmtpd mine --write '0xS:0x001:**'"
 SERVE = "cmtpd serve --listen 127.0.0.1:0 --data $OLD"
 OWN_NODE = f"{SERVE} >$OLD.log & until grep -qs 'listens on' $OLD.log; do sleep 0.02; done"
 POLICY = 'permit (principal == Persona::"api_key/u&", action == Action::"read", resource in Fqmn::"0xS:web:c&");'
-POLICIES = f"mkdir -p $OLD/policies; seq $N | sed 's|.*|{POLICY}|' >$OLD/policies/many.cedar; {OWN_NODE}"
+POLICIES = f"{OWN_NODE}; seq $N | sed 's|.*|{POLICY}|' >$OLD/policies/many.cedar; cmtpd reload --data $OLD"
 KEYS = "$first $((first + 999 < N ? first + 999 : N))"
 
 TARGETS = [
     Target("Consumer group", NEAR, 1000, 1),
-    Target("Consumer group", FAR, 10, 1),
+    Target("Consumer group", FAR, 20, 1),
     Target("Download", FAR, 15 * MB, 1.3),
     Target("Upload", FAR, 15 * MB, 1.3),
     Target("One read", FAR, 256, 1),
@@ -190,7 +191,7 @@ FEATURES = [
         {"cmtp": "cmtp sub $OLD --from 1 --count $N", **libraries("subscribe $OLD")}, jetstream("subscribe"), BACKLOG,
     ),
     Feature(
-        "Consumer group", "events", {NEAR: (100, 1000), FAR: IN_TURN[FAR]}, ITEMS,
+        "Consumer group", "events", {NEAR: (100, 1000), FAR: (2, 20)}, ITEMS,
         {"cmtp": "cmtp sub $OLD --group $NEW --count $N", **libraries("group $OLD")}, jetstream("group"), BACKLOG,
     ),
     Feature(

@@ -33,7 +33,7 @@ def group(node):
 
 def watch(node):
     for update in node.state.watch(target):
-        print(update.kind, update.value and update.value.data, flush=True)
+        print(update.kind, update.data, flush=True)
 
 
 JOBS = {
