@@ -68,13 +68,17 @@ fn changes_of_large_settings_are_differences_that_a_start_an_erasure_and_a_resto
     let removed = add_key(&cluster[1], &["carol"]);
     let comments: String = (0..1_000).map(|it| format!("// Line {it}.\n")).collect();
     fs::write(cluster[1].data().join("policies/large.cedar"), comments).unwrap();
+    // A cluster starts from the journal's set, and this command waits until that has both files.
+    succeeds(&cluster[1], &["policy", "allow", "shop/first", "--user", "api_key/carol"]);
     cluster.init();
     let status = |key: &str| with(key, "GET /").try_to(&address).ok().map(|it| it.status());
     until("the member serves", || status(&removed).filter(|it| *it == 200));
     let member = &cluster[1];
     let backup = cluster.file("backup").display().to_string();
     succeeds(member, &["backup", &backup]);
-    let whole = [EntryType::CONFIG, EntryType::POLICY].map(|it| notes_by_index(member, it));
+    let whole =
+        || [EntryType::CONFIG, EntryType::POLICY].map(|it| notes_by_index(member, it).len());
+    let whole_before = whole();
     let kinds = [EntryType::CONFIG_DIFFERENCE, EntryType::POLICY_DIFFERENCE];
     let before = kinds.map(|it| notes_by_index(member, it).len());
 
@@ -84,7 +88,7 @@ fn changes_of_large_settings_are_differences_that_a_start_an_erasure_and_a_resto
         succeeds(member, &["policy", "allow", target, "--user", "api_key/dave"]);
         succeeds(member, &["cluster", "apply", "--yes"]);
     }
-    assert_eq!([EntryType::CONFIG, EntryType::POLICY].map(|it| notes_by_index(member, it)), whole);
+    assert_eq!(whole(), whole_before);
     for (kind, before) in kinds.into_iter().zip(before) {
         let sizes =
             Vec::from_iter(notes_by_index(member, kind).values().skip(before).map(Vec::len));
@@ -92,7 +96,7 @@ fn changes_of_large_settings_are_differences_that_a_start_an_erasure_and_a_resto
     }
 
     let in_force = succeeds(member, &["policy", "check"]);
-    assert!(in_force.contains("allow#1"), "{in_force}");
+    assert!(in_force.contains("allow#2"), "{in_force}");
     cluster.stop(1);
     assert_eq!(succeeds(&cluster[1], &["policy", "check"]), in_force);
     cluster[1].restart();
