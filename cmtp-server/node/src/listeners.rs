@@ -8,4 +8,5 @@ mod greeting;
 pub mod leased_socket;
 pub mod monitoring;
 pub mod quic;
+mod stalled;
 pub mod tunnel;

@@ -15,6 +15,9 @@ use cmtp_spec::{KeyUse, SettingId, StreamType, limits};
 use futures::FutureExt;
 use quinn::{Connecting, Connection, ConnectionError, SendStream, WriteError};
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::listeners::stalled::close_if_silent;
 
 /// A new connection, and the SETTINGS and KEYS that it starts with.
 pub(super) struct Greeting {
@@ -61,6 +64,9 @@ impl Greeting {
             return tracing::debug!(%error, "connection closed before its control stream was written");
         }
         if let Some(control) = self.control {
+            // A task of its own, so that requests do not poll it.
+            let closing = close_if_silent(Arc::clone(&pipeline), self.connection.clone());
+            let _closing = AbortOnDropHandle::new(tokio::spawn(closing));
             connection::serve(pipeline, self.connection, transport, queue, control, self.keys)
                 .await;
         }
