@@ -94,5 +94,6 @@ impl Drop for Unsent {
 }
 
 const UNSENT_MAX: usize = 8;
-/// More than clients send at once, which is at most 100 by default.
-const DROPPED_MAX: usize = 128;
+/// More than clients send at once, which is at most 100 by default. h2 keeps each stream that it has
+/// reset for five seconds, in a table that doubles beyond 128.
+const DROPPED_MAX: usize = 112;
