@@ -73,16 +73,21 @@ fn a_list_is_printed_page_by_page() {
     let fixture = Fixture::start("");
     assert_eq!(piped(&fixture, "list|~0x001|--json"), "[]\n");
     let batch = fixture.home.file("batch");
-    for keys in [0..1000, 1000..1100] {
-        fs::write(&batch, Vec::from_iter(keys.map(|key| format!("put {key:04} x\n"))).concat())
-            .unwrap();
+    // A page ends after 2,000 keys of this length.
+    let long = format!(":{}", "x".repeat(62)).repeat(15);
+    for keys in [0..1000, 1000..2000, 2000..2100] {
+        fs::write(
+            &batch,
+            Vec::from_iter(keys.map(|key| format!("put {key:04}{long} x\n"))).concat(),
+        )
+        .unwrap();
         piped(&fixture, &format!("batch|~0x001|{}", batch.display()));
     }
     let text = piped(&fixture, "list|~0x001|--json");
     let rows: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(
-        (rows[1099]["target"].as_str(), &rows[1100]),
-        (Some("0xS:0x001:1099"), &Value::Null)
+        (rows[2099]["target"].as_str(), &rows[2100]),
+        (Some(format!("0xS:0x001:2099{long}").as_str()), &Value::Null)
     );
     assert_eq!(text, format!("{rows:#}\n"));
     // The first page is larger than a pipe's buffer, so the second is not requested yet and has a key that is written now.
