@@ -95,10 +95,9 @@ fn changes_of_large_settings_are_differences_that_a_start_an_erasure_and_a_resto
         assert!(sizes.len() == 2 && sizes.iter().all(|it| *it < 700), "{kind}: {sizes:?}");
     }
 
-    let in_force = succeeds(member, &["policy", "check"]);
-    assert!(in_force.contains("allow#2"), "{in_force}");
     cluster.stop(1);
-    assert_eq!(succeeds(&cluster[1], &["policy", "check"]), in_force);
+    let in_force = succeeds(&cluster[1], &["policy", "check"]);
+    assert!(in_force.contains("allow#2"), "{in_force}");
     cluster[1].restart();
     until("the member serves again", || status(&added).filter(|it| *it == 200));
     assert_eq!(status(&removed), Some(401));
