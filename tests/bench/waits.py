@@ -140,7 +140,9 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 
 
 def start(servers: Servers, shell: Shell, programs: Path) -> None:
-    sdk.install(programs, servers.folder)
+    # Without the libraries, only their rows fail.
+    if (programs / "libcmtp_python.so").exists():
+        sdk.install(programs, servers.folder)
     shutil.copytree(HERE / "waits", servers.folder, dirs_exist_ok=True)
     shutil.copy(HERE.parents[1] / "cmtp-server/demo/greeter.wasm", servers.folder)
     for name, text in {"cmtpd.toml": NODE, "jetstream.conf": JETSTREAM, ".curlrc": CURLRC}.items():

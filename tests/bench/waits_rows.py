@@ -182,7 +182,7 @@ FEATURES = [
     ),
     Feature(
         "Publish lines", "events", both(10, 1000), has_each(b"\n"),
-        {"cmtp": f"{LINES} | cmtp pub $NEW --lines"}, jetstream("lines"), STREAM,
+        {"cmtp": f"{LINES} | cmtp pub $NEW --lines", **libraries("lines $NEW")}, jetstream("lines"), STREAM,
     ),
     Feature("Publish in turn", "events", IN_TURN, has_each(b"\n"), libraries("publish $NEW"), jetstream("publish"), STREAM),
     Feature("Publish and receive in turn", "events", IN_TURN, ITEMS, libraries("relay $NEW"), jetstream("relay"), STREAM),

@@ -39,6 +39,7 @@ const JOBS = {
   async watch(node) {
     for await (const update of node.state.watch(target)) console.log(update.type, String(update.data));
   },
+  lines: (node) => node.publishAll(target, Array(N).fill("item")),
   publish: (node) => repeat(() => node.publish(target, "item")),
   subscribe: (node) => take(node.subscribe(target, { start: "first" })),
   async relay(node) {

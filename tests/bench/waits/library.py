@@ -45,6 +45,7 @@ JOBS = {
     "list": lambda node: [it.key for it in node.state.list(target)],
     "history": lambda node: ["version" for _ in node.state.history(target)],
     "watch": watch,
+    "lines": lambda node: node.publish_all(target, ["item"] * N),
     "publish": lambda node: [node.publish(target, "item") for _ in range(N)],
     "subscribe": lambda node: [it.data for it in islice(node.subscribe(target, start="first"), N)],
     "relay": relay,
