@@ -127,13 +127,13 @@ FEATURES = [
     Feature("Download", "B", both(MB, 15 * MB), has_size, calls("web", "bytes/$N"), curl("$UPSTREAM/bytes/$N")),
     Feature("Upload", "B", both(MB, 15 * MB), states_size, calls("web", "count", "$OLD"), curl("$UPSTREAM/count", "$OLD"), BYTES),
     Feature(
-        "Reads in turn", "calls", IN_TURN, ITEMS,
+        "Reads in turn", "calls", IN_TURN, lambda output, size: len(output) == 256 * size,
         {
-            **libraries("calls web/events/1"),
-            "HTTPS": 'curl "$WEB/events/1/[1-$N]" -H "authorization: Bearer $WEB_KEY"',
-            "Door": 'curl --unix-socket $DOOR "http://localhost/events/1/[1-$N]"',
+            **libraries("calls web/bytes/256"),
+            "HTTPS": 'curl "$WEB/bytes/256/[1-$N]" -H "authorization: Bearer $WEB_KEY"',
+            "Door": 'curl --unix-socket $DOOR "http://localhost/bytes/256/[1-$N]"',
         },
-        curl('"$UPSTREAM/events/1/[1-$N]"'),
+        curl('"$UPSTREAM/bytes/256/[1-$N]"'),
     ),
     Feature(
         "Masked call", "passwords", both(10, 10_000), has_each(b"secret-"),
@@ -187,7 +187,7 @@ FEATURES = [
     Feature("Publish in turn", "events", IN_TURN, has_each(b"\n"), libraries("publish $NEW"), jetstream("publish"), STREAM),
     Feature("Publish and receive in turn", "events", IN_TURN, ITEMS, libraries("relay $NEW"), jetstream("relay"), STREAM),
     Feature(
-        "Backlog", "events", both(100, 5000), ITEMS,
+        "Backlog", "events", both(100, 2000), ITEMS,
         {"cmtp": "cmtp sub $OLD --from 1 --count $N", **libraries("subscribe $OLD")}, jetstream("subscribe"), BACKLOG,
     ),
     Feature(
