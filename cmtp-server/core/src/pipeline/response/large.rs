@@ -33,6 +33,8 @@ impl ResponseBuilder<'_> {
     pub(super) async fn take_large(&mut self) -> Result<Unsent, Fault> {
         let mut large = self.large.take().ok_or(Fault::Internal)?;
         let mut unsent = Some(self.message.take_unsent());
+        // The masker holds the body, or a copy, in case a further piece follows.
+        self.message.masking = None;
         let is_stored = self.mode == JournalMode::WAL && self.message.stores_whole_response();
         if !large.memory.has_room() && is_stored && self.entry.is_some() {
             unsent = None;
