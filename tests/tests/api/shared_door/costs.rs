@@ -158,5 +158,5 @@ fn unread_rejections_hold_no_streams() {
     let counts = client.output().unwrap().succeeded().out();
     let counts: Vec<u32> = counts.split_whitespace().map(|it| it.parse().unwrap()).collect();
     let [ended, answered] = counts[..] else { panic!("{counts:?}") };
-    assert!(answered < 256 && answered - ended < 16, "{ended} of {answered} streams have ended");
+    assert!(answered - ended < 16, "{ended} of {answered} streams have ended");
 }

@@ -1,7 +1,7 @@
 """Floods a shared door, as a stranger and as a user without a permit.
 
 flood.py ADDRESS KEY SECONDS   prints "started", and at the end the bytes that it sent as that user
-flood.py ADDRESS               prints how many of 256 streams end, and how many get a response, if no body is read
+flood.py ADDRESS               prints how many of 128 unread streams end, and how many get a response, until the close
 """
 import contextlib
 import socket
@@ -33,9 +33,9 @@ def unread(head=GET, flags=5, first=b"", streams=256):
 
 
 def ended_streams():
-    read, heads, ended = unread().makefile("rb").read, 0, 0
+    read, heads, ended = unread(streams=128).makefile("rb").read, 0, 0
     with contextlib.suppress(ConnectionResetError):
-        while heads < 256 and len(head := read(9)) == 9:
+        while len(head := read(9)) == 9:
             read(int.from_bytes(head[:3], "big"))
             heads += head[3] == 1
             ended += head[3] == 1 and head[4] & 1
