@@ -58,6 +58,9 @@ ETCD = """etcd --data-dir etcd --max-txn-ops 1000 --cert-file cert.pem --key-fil
     --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://127.0.0.1:2379"""
 CERTIFICATE = f"""openssl req -x509 -key key.pem -out cert.pem -subj /CN=waits -addext basicConstraints=critical,CA:false
     -addext subjectAltName=DNS:shop.example,IP:{HOSTS[NEAR]},IP:{HOSTS[FAR]}"""
+DOOR = "cmtp door --for web --socket $DOOR --write 'web/**' --keep $DOOR.proofs"
+READY = """until cmtp call shop/echo --data hi && etcdctl get any && curl --unix-socket $DOOR http://localhost/bytes/1 &&
+    curl $SHOP/echo -d hi -H "authorization: Bearer $SHOP_KEY"; do sleep 0.1; done"""
 # Without the last line, curl spends a round trip before a large upload.
 CURLRC = 'silent\nshow-error\nfail\nheader = "Expect:"\n'
 
@@ -102,11 +105,12 @@ class Shell:
             timer.start()
             stack.callback(timer.cancel)
             yield process
+            errors.seek(0)
+            said = errors.read()[-200:]
             if process.poll() == -signal.SIGKILL:
-                raise Failed(f"over {self.limit:g} s")
+                raise Failed(f"over {self.limit:g} s {said}")
             if process.returncode:
-                errors.seek(0)
-                raise Failed(f"exit code {process.returncode}: {errors.read()[-200:]}")
+                raise Failed(f"exit code {process.returncode}: {said}")
 
     def time(self, feature: Feature, command: str, place: str, variables: dict[str, str]) -> float:
         variables = variables | {"NEW": next(self.names)}
@@ -163,15 +167,10 @@ def start(servers: Servers, shell: Shell, programs: Path) -> None:
         os.environ[f"{api.upper()}_KEY"] = run("cmtpd", "api-key", "add", api, "--for", api, "--config", "cmtpd.toml").strip()
     shell.start(servers, "python service.py nats://127.0.0.1:4222", NEAR, {})
     Path("doors").mkdir(0o700)
-    ready = """cmtp call shop/echo --data hi; curl --unix-socket $DOOR http://localhost/bytes/1; etcdctl get any
-        curl $SHOP/echo -d hi -H "authorization: Bearer $SHOP_KEY" """
-    log = servers.enter_context(Path("start.log").open("w"))
     for place in HOSTS:
-        shell.start(servers, "cmtp door --for web --socket $DOOR --write 'web/**' --keep $DOOR.proofs", place, {}, stdout=log, stderr=log)
-        try:
-            retry(lambda place=place: shell.start(servers, ready, place, {}, stdout=log, stderr=log).wait(60) == 0)
-        except TimeoutError:
-            sys.exit(f"the servers are not ready:\n{Path('start.log').read_text(errors='replace')[-2000:]}")
+        shell.start(servers, DOOR, place, {}, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        with shell.running(READY, place, {}, subprocess.DEVNULL) as process:
+            process.wait()
 
 
 def measure(shell: Shell, feature: Feature, commands: Mapping[str, str], place: str, size: int) -> dict[str, float | Failed]:
