@@ -2,9 +2,6 @@
 
 mod set;
 mod statement;
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::str::FromStr;
@@ -239,3 +236,7 @@ fn library(error: impl ToString) -> PolicyError {
 
 /// Maximum number of uncertain groups whose combinations are tried for one policy, in 255 evaluations.
 const UNCERTAIN_MAX: usize = 8;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests;
