@@ -151,7 +151,10 @@ fn an_edited_set_equals_one_that_is_parsed_whole() {
         let text = edited.concat();
         let reused = reusing(&text, &[&active]);
         let whole = reusing(&text, &[]);
-        assert_eq!(reused.as_ref().err(), whole.as_ref().err(), "{text}");
+        // Cedar reports the error for any one of the actions.
+        let [reused_error, whole_error] = [&reused, &whole]
+            .map(|it| it.as_ref().err().and_then(|error| error.split("Action::").next()));
+        assert_eq!(reused_error, whole_error, "{text}");
         if let (Ok(reused), Ok(whole)) = (reused, whole) {
             assert_eq!(format!("{:?}", reused.misspelled()), format!("{:?}", whole.misspelled()));
             assert_decides_like_cedar(&reused, &text);
