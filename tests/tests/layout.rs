@@ -124,8 +124,9 @@ fn code_that_runs_in_a_browser_has_no_call_that_panics_there() {
 fn quic_stays_in_its_module() {
     let mut users = users_of(CORE, "quinn::");
     users.retain(|path| !path.with_extension("").starts_with("quic"));
-    // The outlet writes a response to a QUIC stream, or passes it to the HTTPS listener.
-    assert_eq!(users, [PathBuf::from("pipeline/outlet.rs")]);
+    // The outlet writes a response to a QUIC stream, or passes it to the HTTPS listener. Its writes grow the windows.
+    users.sort();
+    assert_eq!(users, ["pipeline/outlet.rs", "pipeline/windows.rs"].map(PathBuf::from));
 }
 
 #[test]

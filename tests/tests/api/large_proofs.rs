@@ -40,8 +40,9 @@ pub(super) fn assert_saved_without_a_copy(scene: &Scene, line: &str, body: &[u8]
     assert!(response_body(&scene.layers(fs::read(scene.home.file("large.cmtp")).unwrap())) == body);
 }
 
-/// Asserts that each command reads `large.cmtp` with one copy in memory. Returns the JSON of `cmtp verify`.
-fn assert_read_with_one_copy(scene: &Scene, caller: &str) -> Value {
+/// Asserts that each command reads `large.cmtp` with one copy in memory, besides `layers` bytes for its
+/// layers. Returns the JSON of `cmtp verify`.
+fn assert_read_with_one_copy(scene: &Scene, caller: &str, layers: usize) -> Value {
     let url = scene.node.url("0xS:echo");
     peak(measured(scene, &format!("call {url} {caller} --save small.cmtp")));
     let size = fs::metadata(scene.home.file("large.cmtp")).unwrap().len() as usize;
@@ -54,7 +55,10 @@ fn assert_read_with_one_copy(scene: &Scene, caller: &str) -> Value {
     ] {
         let [small, large] = ["small.cmtp", "large.cmtp"]
             .map(|file| peak(measured(scene, &line.replace("FILE", file))));
-        assert!(large < small + size * 7 / 4, "{line}: {large} bytes for {size}, and else {small}");
+        assert!(
+            large < small + layers + size * 7 / 4,
+            "{line}: {large} bytes for {size}, and else {small}"
+        );
     }
     scene.verify([scene.home.file("copy.cmtp")]);
     serde_json::from_slice(&fs::read(scene.home.file("out")).unwrap()).unwrap()
@@ -78,7 +82,8 @@ fn a_stream_is_saved_with_no_copy_and_read_with_one() {
     let body = binary_body(20 << 20);
     let line = format!("{} {caller}", scene.node.url("shop/large"));
     assert_saved_without_a_copy(&scene, &line, &body);
-    let json = assert_read_with_one_copy(&scene, &caller);
+    // The number of segments depends on the machine's pace, and `cmtp prove` verifies them three times.
+    let json = assert_read_with_one_copy(&scene, &caller, 20 << 20);
     assert!(json["layers"].as_array().unwrap().len() > 100);
     assert!(json["body_base64"] == BASE64.encode(&body));
     assert_eq!(json["response"]["length"], body.len());
@@ -92,7 +97,7 @@ fn single_bodies_are_read_with_one_copy() {
     fs::write(scene.home.file("body"), &body).unwrap();
     let url = scene.node.url("0xS:echo");
     peak(measured(&scene, &format!("call {url} {caller} --data @body --save large.cmtp")));
-    let json = assert_read_with_one_copy(&scene, &caller);
+    let json = assert_read_with_one_copy(&scene, &caller, 0);
     assert!(json["body"] == body && json["layers"][0]["body"] == body);
     assert!(!fs::read_to_string(scene.home.file("out")).unwrap().contains('\u{202e}'));
 }

@@ -2,8 +2,11 @@
 
 mod scene;
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::time::timeout;
 
 use self::scene::{Crowd, LARGE, Path, Service, Transport};
 
@@ -50,6 +53,7 @@ async fn unread_responses_wait_outside_memory_and_arrive_whole() {
     // [LIM-10] [LIM-16] [LIM-17]
     const CALLS: u64 = 64;
     const BUDGET: u64 = 12;
+    const PATIENCE: Duration = Duration::from_secs(3);
     // Over QUIC, the body of an HTTP service has always waited in its socket.
     for path in [PATHS[0], PATHS[1], PATHS[3]] {
         let crowd = Crowd::start(path, &format!("answer-memory-max = {}", BUDGET << 20)).await;
@@ -61,7 +65,12 @@ async fn unread_responses_wait_outside_memory_and_arrive_whole() {
         let before = crowd.node.peak_memory();
         let mut unread = Vec::new();
         for number in 0..CALLS {
+            let served = crowd.served();
             unread.push(user.send("slow", ["POST", "GET"][number as usize % 2], "large").await);
+            if number % 2 == 0 {
+                // Replies that arrive together would fill the spare memory before the journal has them.
+                let _or_rejected = timeout(PATIENCE, crowd.await_served(served + 1)).await;
+            }
             assert_eq!(user.send("healthy", "POST", "small").await.await.0, 200, "{path:?}");
         }
         assert_eq!(user.send("healthy", "GET", "large").await.await, (200, LARGE), "{path:?}");
