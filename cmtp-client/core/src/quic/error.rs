@@ -48,7 +48,8 @@ pub enum ConnectError {
         "the node rejected the connection. This address may have too many connections, so close some \
          and retry: its callers share a limit ({} by default, connections-per-address-max under \
          [limits]). Otherwise the node is stopping or full, has blocked the address for a while \
-         after many invalid tokens, or is a cluster that has no leader (cmtpd cluster status)",
+         after many invalid tokens, or is a cluster without a leader, which needs a majority of its \
+         members (cmtpd cluster status)",
         limits::CONNECTIONS_PER_ADDRESS_MAX
     )]
     Refused,
