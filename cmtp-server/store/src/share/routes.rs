@@ -1,6 +1,6 @@
 //! The share of each route in the node's request slots and memory: `cmtp-spec/spec/15-limits.md`.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
@@ -17,7 +17,7 @@ pub struct RouteShares {
     slots: ResourcePool,
     /// The bytes of responses that one route may hold.
     memory_max: u64,
-    by_name: RwLock<HashMap<String, Arc<RouteShare>>>,
+    by_name: RwLock<BTreeMap<String, Arc<RouteShare>>>,
 }
 
 /// One request's part of its route's slots, released on drop.
@@ -36,7 +36,7 @@ struct RouteShare {
 #[derive(Debug, Default)]
 struct Usage {
     held: u64,
-    by_address: HashMap<IpAddr, AddressUsage>,
+    by_address: BTreeMap<IpAddr, AddressUsage>,
     /// Whether a request has got no slot since the route was last idle.
     has_rejected: bool,
 }
@@ -83,7 +83,6 @@ impl RouteShares {
                 ));
             }
         }
-        warnings.sort();
         warnings
     }
 
