@@ -1,6 +1,6 @@
 //! Caller headers for plain services, and the signature that proves they come from the node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_nats::header::{HeaderMap, HeaderName, HeaderValue, IntoHeaderValue};
@@ -66,16 +66,23 @@ pub(super) fn groups_header(groups: Option<&BTreeSet<String>>) -> String {
 
 /// Builds the text to sign. Clients trim the values that they receive.
 fn signed_text(subject: &str, headers: &HeaderMap, payload: &[u8]) -> String {
-    let digest = HEXLOWER.encode(&Digest::of(payload).0);
-    let named = headers.iter().map(|(name, values)| (AsRef::<str>::as_ref(name), values));
-    let mut text = format!("{subject}\n{digest}\n");
-    for (name, values) in BTreeMap::from_iter(named) {
+    let mut named =
+        Vec::from_iter(headers.iter().map(|(name, values)| (AsRef::<str>::as_ref(name), values)));
+    named.sort_unstable_by_key(|(name, _)| *name);
+    let mut text = String::with_capacity(USUAL_TEXT);
+    text.extend([subject, "\n"]);
+    HEXLOWER.encode_append(&Digest::of(payload).0, &mut text);
+    text.push('\n');
+    for (name, values) in named {
         for value in values {
             text.extend([name, ": ", value.as_str().trim_ascii(), "\n"]);
         }
     }
     text
 }
+
+/// The bytes of a signed text with the node's own headers and a few others.
+const USUAL_TEXT: usize = 768;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
