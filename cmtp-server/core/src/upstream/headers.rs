@@ -260,7 +260,7 @@ pub fn replaced_field<'a>(names: impl Iterator<Item = &'a str>) -> Result<Option
     if list.len() > REPLACED_MAX {
         return Err(bad("the request has too many headers that this route would remove"));
     }
-    Ok(Field::new(binding::REPLACED_FIELD, list).ok().filter(|it| !it.value.is_empty()))
+    Ok(if list.is_empty() { None } else { Field::new(binding::REPLACED_FIELD, list).ok() })
 }
 
 /// The maximum length of the field `cmtp-replaced`.
