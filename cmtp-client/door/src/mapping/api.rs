@@ -261,14 +261,15 @@ impl ApiProxy {
             cut_cause.set(reason);
             Some(problem)
         };
-        let exchange = self.context.track(async move {
+        // Boxed, because each wrapper and each caller would otherwise copy this large future.
+        let exchange = self.context.track(Box::pin(async move {
             let mut response = match proxy.exchange(&relay, sender, &call).await {
                 Ok(response) => response,
                 Err(problem) => CallResponse::from(problem.into_response()),
             };
             response.http = relay.identify(response.http);
             response
-        });
+        }));
         let exchange = match has_task {
             // A write or a duplex call gets its proof even if the client leaves.
             true => Either::Left(tokio::spawn(exchange)),
