@@ -164,7 +164,7 @@ mirror() {
     PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
 }
 
-long_suite cluster-upgrade "a cluster of the last release is upgraded, one member at a time"
+long_suite cluster-upgrade "a cluster of the last release is upgraded, one member at a time; that release rejects the new data"
 cluster_upgrade() {
     [ -n "${CMTP_RELEASED:-}" ] || tests/install released
     cargo build --profile test --workspace --locked --bins --test all

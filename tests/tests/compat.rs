@@ -124,6 +124,11 @@ fn cluster_format_1_opens() {
     passes(&add);
     passes(&apply);
     passes(&apply_route);
+    // [NKY-17]
+    let backup = folder.join("backup");
+    passes(&["backup", backup.to_str().unwrap()]);
+    let keys = fs::read_to_string(backup.join("online.keys")).unwrap();
+    assert!(keys.starts_with("cmtp-member-online-keys-v1\n"));
 }
 
 /// Returns whether the first record with `text` has a MASKED frame, once there is such a record.
@@ -153,9 +158,9 @@ fn a_directory_of_a_higher_format_is_rejected() {
     succeeds(&node, &["backup", backup]);
     node.kill();
     let file = node.data().join("format");
-    assert_eq!(fs::read_to_string(&file).unwrap(), "6\n");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "7\n");
 
-    fs::write(&file, "7\n").unwrap();
+    fs::write(&file, "8\n").unwrap();
     let other = folder.path().join("other");
     for command in [
         &["serve", "--listen", "127.0.0.1:0"][..],
@@ -164,16 +169,29 @@ fn a_directory_of_a_higher_format_is_rejected() {
         &["backup", other.to_str().unwrap()],
     ] {
         let error = fails(&node, command);
-        assert!(error.contains("has format 7") && error.contains("newer release"), "{error}");
+        assert!(error.contains("has format 8") && error.contains("newer release"), "{error}");
     }
     fs::write(&file, "seven").unwrap();
     assert!(fails(&node, &["journal", "check"]).contains("not a format number"));
 
-    fs::write(&file, "7\n").unwrap();
+    fs::write(&file, "8\n").unwrap();
     succeeds(&node, &["restore", backup]);
     fs::remove_file(&file).unwrap();
     node.restart();
-    assert_eq!(fs::read_to_string(&file).unwrap(), "6\n");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "7\n");
+}
+
+#[test]
+fn a_start_gives_the_keys_the_current_header() {
+    // [NKY-17]
+    let mut node = Node::start("");
+    node.kill();
+    let file = node.data().join("online.keys");
+    let current = fs::read_to_string(&file).unwrap();
+    let rest = current.strip_prefix("cmtp-online-keys-v1\n").unwrap();
+    fs::write(&file, format!("cmtp-duplex-online-keys-v0\n{rest}")).unwrap();
+    node.restart();
+    assert_eq!(fs::read_to_string(&file).unwrap(), current);
 }
 
 #[test]

@@ -233,6 +233,11 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     for name in KEYS {
         copy_file(&data.join(name), &to.join(name)).or_else(ignore_missing)?;
     }
+    if keys.is_member() {
+        let file = to.join(ONLINE_KEYS);
+        let text = NodeKeys::load(to)?.copy_text();
+        write_whole(&file, text.as_bytes(), Existing::Replace).map_err(at(&file))?;
+    }
     let is_running = was_running || is_node_running(data)?;
     if is_importing(data) {
         return Err(BackupError::CatchingUp);
@@ -407,7 +412,8 @@ const OLD_PAUSE: &str = "serves no writes";
 /// The subdirectory that holds a backup until it is complete.
 const UNFINISHED: &str = "unfinished";
 /// The key files. They are the node's identity, so a backup is useless without them.
-const KEYS: [&str; 2] = ["node.key", "online.keys"];
+const KEYS: [&str; 2] = ["node.key", ONLINE_KEYS];
+const ONLINE_KEYS: &str = "online.keys";
 /// Names that the general copy skips: they are copied separately, belong to the process, or hold in
 /// plain text what the journal encrypts.
 const EXCLUDED: [&str; 9] = [

@@ -32,7 +32,7 @@ use cmtp_server_store::index::Index;
 use cmtp_server_store::journal::{Draft, Journal, JournalConfig, JournalReport, RecoveredJournal};
 use cmtp_server_store::ledger::{Ledger, RebuildError};
 use cmtp_server_store::log::{Cosigners, KnownCheckpoints, LogConfig, LogError, TransparencyLog};
-use cmtp_server_store::node_keys::{CurrentKeys, NodeKeys, add_checksum, format};
+use cmtp_server_store::node_keys::{CurrentKeys, NodeKeys, format, upgrade_keys};
 use cmtp_server_store::quota::Quota;
 use cmtp_server_store::task_creators::TaskCreators;
 use cmtp_server_store::writes::Writes;
@@ -115,8 +115,8 @@ impl Node {
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
         check_backup(config, &grants)?;
-        if let Err(error) = add_checksum(&config.data) {
-            tracing::warn!(%error, "can't add a checksum to the node's keys");
+        if let Err(error) = upgrade_keys(&config.data) {
+            tracing::warn!(%error, "can't store the node's keys in the current format");
         }
         let journal = JournalConfig {
             folder,

@@ -35,7 +35,7 @@ pub use crate::node_keys::fleet::{fleet_link_secret, join_fleet};
 pub use crate::node_keys::http::{HttpKey, HttpSigner};
 pub use crate::node_keys::https::{link_secret, link_secrets, listener_identity};
 use crate::node_keys::online::OnlineKeys;
-pub use crate::node_keys::online::{RotationTime, add_checksum};
+pub use crate::node_keys::online::{RotationTime, upgrade_keys};
 pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
 pub use crate::node_keys::rotate::Succession;
@@ -213,7 +213,7 @@ impl NodeKeys {
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
-    /// Parses the result of [`Self::secret_text`].
+    /// Parses the result of [`Self::secret_text`] or [`Self::copy_text`].
     pub fn from_secret_text(text: &[u8]) -> io::Result<Self> {
         let online = str::from_utf8(text).ok().and_then(OnlineKeys::parse);
         let keys = online.and_then(|online| Self::new(online).ok().flatten());
@@ -223,6 +223,11 @@ impl NodeKeys {
     /// Returns all secrets and the list, for another member of the cluster.
     pub fn secret_text(&self) -> &str {
         &self.text.0
+    }
+
+    /// [NKY-17] Like [`Self::secret_text`], for a backup or an archive.
+    pub fn copy_text(&self) -> String {
+        self.text.0.replacen(online::MEMBER_HEADER, online::MEMBER_COPY_HEADER, 1)
     }
 
     /// Whether the keys were stored for a cluster member.

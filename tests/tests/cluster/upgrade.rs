@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use cmtp_harness::upstream::Upstream;
-use cmtp_tests::cluster::{Cluster, fails};
+use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, binary, stdout_of};
+use cmtp_tests::{Home, Node, binary, stdout_of};
 
 use crate::api::client::Call;
 use crate::cluster::{CONFIG, User};
@@ -15,13 +15,13 @@ use crate::cluster::{CONFIG, User};
 const API: &str = "[[route]]\napi = 'shop'\nto = 'UPSTREAM'\npublic = ['*']\n\
                    [https]\nlisten = '127.0.0.1:PORT'\nplain = true\n";
 const NEW_ROUTE: &str = "\n[[route]]\napi = 'tea'\nto = 'nats:tea'\ncalls = ['shop']\n";
+const INVALID_KEYS: &str = "not a valid online key file";
 
 #[test]
 #[ignore = "tests/run cluster-upgrade"]
 fn members_are_upgraded_one_at_a_time() {
     // [CLU-22]
-    let released = PathBuf::from(env::var_os("CMTP_RELEASED").expect("tests/run builds it"));
-    let released = released.join("cmtpd");
+    let released = released();
     let upstream = Upstream::start();
     let mut scene = Scene::start(&released, &upstream);
 
@@ -46,6 +46,49 @@ fn members_are_upgraded_one_at_a_time() {
         let report = stdout_of(audit);
         assert!(report.starts_with("sound"), "member {id}: {report}");
     }
+
+    let backup = scene.cluster.file("backup").display().to_string();
+    scene.cluster.command(&["backup", &backup]);
+    assert_only_this_release_restores(&backup, &root);
+}
+
+#[test]
+#[ignore = "tests/run cluster-upgrade"]
+fn the_last_release_rejects_the_data_of_an_upgraded_node() {
+    // [NKY-17]
+    let mut single = Cluster::single_node_of(released(), CONFIG);
+    let root = single.root();
+    let [before, after] = ["before", "after"].map(|it| single.file(it).display().to_string());
+    succeeds(&single[1], &["backup", &before]);
+    single.stop(1);
+    single[1].program = binary("cmtpd");
+    single[1].restart();
+    succeeds(&single[1], &["backup", &after]);
+    single.stop(1);
+    assert_only_this_release_restores(&after, &root);
+
+    single[1].program = released();
+    let error = fails(&single[1], &["serve", "--listen", "127.0.0.1:0"]);
+    assert!(error.contains(INVALID_KEYS), "{error}");
+    // The way back remains open.
+    succeeds(&single[1], &["restore", &before, "--root", &root]);
+    single[1].restart();
+}
+
+fn released() -> PathBuf {
+    PathBuf::from(env::var_os("CMTP_RELEASED").expect("tests/run builds it")).join("cmtpd")
+}
+
+/// [NKY-17] The last release would skip the differences in the journal, and restore outdated policies.
+fn assert_only_this_release_restores(backup: &str, root: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = Node::stopped(folder.path());
+    let restore = ["restore", backup, "--root", root];
+    node.program = released();
+    let error = fails(&node, &restore);
+    assert!(error.contains(INVALID_KEYS), "{error}");
+    node.program = binary("cmtpd");
+    succeeds(&node, &restore);
 }
 
 /// Three members, with a caller over QUIC and one over HTTPS.

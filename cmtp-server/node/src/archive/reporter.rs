@@ -206,7 +206,7 @@ impl Reporter {
         stored.number = clock::now().max(stored.number.saturating_add(1));
         let secrets = Secrets {
             number: stored.number,
-            online_keys: Encrypted::to(&self.own.did, keys.secret_text().as_bytes())?,
+            online_keys: Encrypted::to(&self.own.did, keys.copy_text().as_bytes())?,
             apis: self.apis.clone(),
         };
         let bytes = Signed::encode(Secrets::OBJECT, &secrets, keys);

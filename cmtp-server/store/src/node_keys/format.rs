@@ -43,6 +43,6 @@ fn read(data: &Path) -> Result<Option<u32>, NodeKeysError> {
     }
 }
 
-/// The format that this release writes. `tests/compat` has an archive of each.
-pub(super) const FORMAT: u32 = 6;
+/// The format that this release writes. `tests/compat` has an archive of each released one.
+pub(super) const FORMAT: u32 = 7;
 const FILE: &str = "format";

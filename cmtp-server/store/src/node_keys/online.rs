@@ -202,17 +202,17 @@ impl OnlineKeys {
     }
 }
 
-/// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
-pub fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {
+/// [NKY-17] Gives the keys in the data directory `data` of a single node the current header and a checksum.
+pub fn upgrade_keys(data: &Path) -> Result<(), NodeKeysError> {
     let path = data.join(FILE);
     let text = fs::read_to_string(&path)
         .map_err(|source| NodeKeysError::Io { path: path.clone(), source })?;
-    if text.lines().any(|line| line.ends_with(CHECKSUM)) {
+    if text.starts_with(HEADER) && text.lines().any(|line| line.ends_with(CHECKSUM)) {
         return Ok(());
     }
     let _lock = lock(data)?;
     let keys = OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
-    // The checksum is not worth the risk of a write in place.
+    // Neither is worth the risk of a write in place.
     replace_atomically(&path, keys.file_text(data)?.as_bytes())
         .map_err(|source| NodeKeysError::Io { path, source })
 }
@@ -235,8 +235,8 @@ fn is_member_header(line: &str) -> Option<bool> {
         rest = rest.strip_prefix(word).unwrap_or(rest);
     }
     match rest {
-        "online-keys-v0" => Some(false),
-        "member-online-keys-v0" => Some(true),
+        "online-keys-v0" | "online-keys-v1" => Some(false),
+        "member-online-keys-v0" | "member-online-keys-v1" => Some(true),
         _ => None,
     }
 }
@@ -325,8 +325,12 @@ fn decode(hex: &str) -> Option<[u8; 32]> {
 
 pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
-const HEADER: &str = "cmtp-duplex-online-keys-v0";
-const MEMBER_HEADER: &str = "cmtp-duplex-member-online-keys-v0";
+/// [NKY-17] Programs of format 6 do not read the file `format`, but reject this header.
+const HEADER: &str = "cmtp-online-keys-v1";
+/// [CLU-22] Programs of format 6 accept this header, because the cluster's level decides which may be members.
+pub(super) const MEMBER_HEADER: &str = "cmtp-duplex-member-online-keys-v0";
+/// A member's backup or archive has no level.
+pub(super) const MEMBER_COPY_HEADER: &str = "cmtp-member-online-keys-v1";
 const TLS: &str = "tls";
 const TOKEN: &str = "token";
 const LAYER: &str = "layer";
