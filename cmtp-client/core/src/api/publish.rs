@@ -5,7 +5,7 @@ use std::mem;
 use std::pin::Pin;
 
 use cmtp_codec::Fqmn;
-use cmtp_spec::{FieldIndex, Opcode, Status, Step};
+use cmtp_spec::{FieldIndex, Opcode, Step};
 use futures::stream::{self, Fuse, FuturesOrdered};
 use futures::{Stream, StreamExt};
 use uuid::Uuid;
@@ -50,8 +50,6 @@ struct Publisher<S, F: Future> {
     attempt: fn(Connection, PreparedRequest, Option<Answer>) -> F,
     /// Set once a response has shown that the node itself numbers a channel's events.
     path: Option<Path>,
-    /// Whether the node has rejected an event as it would if it did not know the verb `publish`.
-    is_older_node: bool,
 }
 
 struct Sent {
@@ -74,7 +72,7 @@ impl Channel {
     /// Each is an ordinary write with its own proof, and is published only if all earlier ones are. The stream ends
     /// with the first error. If you drop it, the events in flight may still be published.
     ///
-    /// Events for a peer, a service or an older node go one at a time, as do [repeatable](Request::repeatable) ones.
+    /// Events for a peer or a service go one at a time, as do [repeatable](Request::repeatable) ones.
     ///
     /// ```no_run
     /// # mod cmtp_client { pub use {cmtp_codec::Fqmn, cmtp_client_core::*}; }
@@ -100,7 +98,6 @@ impl Channel {
             attempts: FuturesOrdered::new(),
             attempt,
             path: None,
-            is_older_node: false,
         };
         stream::try_unfold(publisher, Publisher::step)
     }
@@ -186,7 +183,7 @@ impl<S: Stream<Item = Request>, F: Future<Output = Attempted>> Publisher<S, F> {
         let is_numbered_here = response.number(FieldIndex::SEQUENCE).is_some()
             && message.opcode() == Some(Opcode::EW)
             && message.links.iter().all(|link| link.step() != Step::DISPATCH);
-        if is_numbered_here && !self.is_older_node {
+        if is_numbered_here {
             self.path =
                 self.channel.open_connection().map(|connection| Path { target, connection });
         }
@@ -198,10 +195,7 @@ impl<S: Stream<Item = Request>, F: Future<Output = Attempted>> Publisher<S, F> {
     ///
     /// Only this event is retried until its deadline. The others could not succeed before it.
     async fn recover(&mut self, first: Attempted) -> Result<Option<Answer>, PublishError> {
-        let others: Vec<Attempted> = mem::take(&mut self.attempts).collect().await;
-        for (sent, result) in self.window.iter_mut().skip(1).zip(&others) {
-            sent.request.sent_before |= may_have_run(result);
-        }
+        let others = self.finish_others().await;
         let Some(Sent { request, .. }) = self.window.front_mut() else { return Ok(None) };
         request.sent_before |= may_have_run(&first);
         let has_expired = request.is_over() && !request.sent_before;
@@ -210,28 +204,44 @@ impl<S: Stream<Item = Request>, F: Future<Output = Attempted>> Publisher<S, F> {
         request.sent_before |= may_have_run(&result);
         // [EVT-12] This event can never be published, and so neither can those after it.
         if !request.sent_before && (has_expired || is_rejected(&result)) {
-            let statuses = [Status::BAD_REQUEST, Status::FORBIDDEN];
-            self.is_older_node |= result.is_ok_and(|it| statuses.contains(&it.status()));
-            self.path = None;
-            for sent in self.window.drain(..).rev() {
-                self.unsent.push_front(sent.event);
-            }
+            self.clear_window();
             return Ok(None);
         }
         let unknown = self.window.iter().take_while(|sent| sent.request.sent_before).count();
         let response = published(result, unknown)?;
-        if let Some(Path { connection, .. }) = &mut self.path {
-            if let Some(open) = self.channel.open_connection() {
-                *connection = open;
-            }
-            for (sent, result) in self.window.iter().skip(1).zip(others) {
-                let known = result.ok().filter(Answer::is_success);
-                // [IDM-6] The same bytes go again, because an earlier attempt may still run.
-                let again = (self.attempt)(connection.clone(), sent.request.clone(), known);
-                self.attempts.push_back(again);
-            }
-        }
+        self.resend_others(others);
         Ok(Some(response))
+    }
+
+    /// Waits for the attempts of the events after the first, and notes which of them may have run.
+    async fn finish_others(&mut self) -> Vec<Attempted> {
+        let others: Vec<Attempted> = mem::take(&mut self.attempts).collect().await;
+        for (sent, result) in self.window.iter_mut().skip(1).zip(&others) {
+            sent.request.sent_before |= may_have_run(result);
+        }
+        others
+    }
+
+    /// Starts a new attempt for each event after the first. `others` has the results of their last attempts.
+    fn resend_others(&mut self, others: Vec<Attempted>) {
+        let Some(Path { connection, .. }) = &mut self.path else { return };
+        if let Some(open) = self.channel.open_connection() {
+            *connection = open;
+        }
+        for (sent, result) in self.window.iter().skip(1).zip(others) {
+            let known = result.ok().filter(Answer::is_success);
+            // [IDM-6] The same bytes go again, because an earlier attempt may still run.
+            let again = (self.attempt)(connection.clone(), sent.request.clone(), known);
+            self.attempts.push_back(again);
+        }
+    }
+
+    /// Makes the window's events unsent again. They get new ids, and the first goes alone.
+    fn clear_window(&mut self) {
+        self.path = None;
+        for sent in self.window.drain(..).rev() {
+            self.unsent.push_front(sent.event);
+        }
     }
 }
 

@@ -44,8 +44,8 @@ pub(crate) struct Pub {
     /// are skipped. Many lines are in flight at once, in order. After an error, a message says which were published.
     #[arg(long, conflicts_with = "Text")]
     lines: bool,
-    /// Give up the order, and send this many lines at once, 2 to 256. This is only faster through a peer, to a
-    /// service or to an older node. With 1, the order is kept.
+    /// Give up the order, and send this many lines at once, 2 to 256. This is only faster through a peer or to a
+    /// service. With 1, the order is kept.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
     /// Ordering key, such as a customer number; a group processes events with the same key one at a
