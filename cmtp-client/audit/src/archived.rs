@@ -12,7 +12,7 @@ use cmtp_codec::log::SignedCheckpoint;
 use cmtp_spec::SECOND;
 
 use crate::archive::{ArchiveError, NodeArchive, PartReader};
-use crate::checkpoints::{self, sort_key};
+use crate::checkpoints;
 use crate::journal::{Journal, Next};
 use crate::{Audit, AuditError, AuditOptions, LogSource, first_key_list};
 
@@ -167,7 +167,7 @@ fn checkpoint_to_audit(
     };
     let seen =
         options.home.as_ref().map(|it| checkpoints::archived(it, &archive.did)).transpose()?;
-    let order = |it: &SignedCheckpoint| sort_key(it.untrusted());
+    let order = |it: &SignedCheckpoint| it.untrusted().sort_key();
     let known = listed.iter().chain(seen.iter().flatten()).max_by_key(|it| order(it)).cloned();
     if let Some(known) = known.filter(|known| Some(order(known)) > own.as_ref().map(order)) {
         let size = known.untrusted().size;
@@ -180,7 +180,7 @@ fn checkpoint_to_audit(
         find("missing; the node has never uploaded its log, or the archive was deleted".to_owned());
     }
     if let Some(listed) = listed.as_ref().map(SignedCheckpoint::untrusted) {
-        auditor.kept(sort_key(listed).0, checkpoints::head(listed));
+        auditor.kept(listed.sort_key().0, checkpoints::head(listed));
     }
     Ok(own)
 }

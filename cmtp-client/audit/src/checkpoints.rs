@@ -11,7 +11,7 @@ use cmtp_client_core::trust::known_rosters::{self, ARCHIVES, roster_file};
 use cmtp_client_core::{Home, KnownLogs, create_in_home};
 use cmtp_codec::audit::TreeHead;
 use cmtp_codec::fleet::Roster;
-use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
+use cmtp_codec::log::{Checkpoint, SignedCheckpoint};
 use cmtp_codec::{PublicKey, Verified};
 
 use crate::error::AuditError;
@@ -37,7 +37,7 @@ pub(super) fn load(home: &Home, node: &PublicKey) -> Result<Vec<Seen>, AuditErro
     let seen = |(path, note): &(PathBuf, SignedCheckpoint)| {
         let checkpoint = note.untrusted();
         let until = end(home, node, checkpoint).or_else(|| modified(path)).unwrap_or(0);
-        Seen { number: sort_key(checkpoint).0, head: head(checkpoint), until }
+        Seen { number: checkpoint.sort_key().0, head: head(checkpoint), until }
     };
     Ok(stored.iter().map(seen).collect())
 }
@@ -53,8 +53,8 @@ pub fn keep_period(home: &Home, report: &AuditReport) -> Result<(), AuditError> 
     let checkpoint = checkpoint.untrusted();
     let node = &report.node;
     let time = report.summary.period.end;
-    let newest = read(&path(home, node))?.map(|it| sort_key(it.untrusted()));
-    if newest != Some(sort_key(checkpoint)) || end(home, node, checkpoint).is_some() {
+    let newest = read(&path(home, node))?.map(|it| it.untrusted().sort_key());
+    if newest != Some(checkpoint.sort_key()) || end(home, node, checkpoint).is_some() {
         return Ok(());
     }
     let path = home.file(ENDS).join(node.multibase());
@@ -89,10 +89,10 @@ pub fn keep(
     let newest = path(home, node);
     let before = read(&newest)?;
     let (older, newer) = match &before {
-        Some(before) if sort_key(before.untrusted()) > sort_key(checkpoint.untrusted()) => {
+        Some(before) if before.untrusted().sort_key() > checkpoint.untrusted().sort_key() => {
             (Some(checkpoint), None)
         }
-        Some(before) if sort_key(before.untrusted()) < sort_key(checkpoint.untrusted()) => {
+        Some(before) if before.untrusted().sort_key() < checkpoint.untrusted().sort_key() => {
             (Some(before), Some(checkpoint))
         }
         _ => (None, Some(checkpoint)),
@@ -103,7 +103,7 @@ pub fn keep(
             .map_err(|source| AuditError::Io { path: path.to_owned(), source })
     };
     if let Some(older) = older {
-        let (number, size) = sort_key(older.untrusted());
+        let (number, size) = older.untrusted().sort_key();
         // Zero-padded, so that the names sort by age.
         write(&newest.with_extension(format!("{number:010}-{size:020}")), older)?;
         let files = files(home, node)?;
@@ -161,7 +161,7 @@ pub fn keep_loss(
 
 /// Returns the log number and the size of the last checkpoint whose losses the user has accepted.
 pub(crate) fn accepted(home: &Home, node: &PublicKey) -> Result<Option<(u32, u64)>, AuditError> {
-    Ok(read(&restores_file(home, node, ACCEPTED))?.map(|note| sort_key(note.untrusted())))
+    Ok(read(&restores_file(home, node, ACCEPTED))?.map(|note| note.untrusted().sort_key()))
 }
 
 /// [ARC-8] Returns the checkpoint that the last audit found in the node's archive in S3.
@@ -217,11 +217,6 @@ pub(super) const fn head(checkpoint: &Checkpoint) -> TreeHead {
 
 fn restores_file(home: &Home, node: &PublicKey, extension: &str) -> PathBuf {
     home.file(RESTORES).join(node.multibase()).with_extension(extension)
-}
-
-/// Returns the log number and the size, by which checkpoints are ordered.
-pub(super) fn sort_key(checkpoint: &Checkpoint) -> (u32, u64) {
-    (parse_log_origin(&checkpoint.origin).map_or(0, |(_, number)| number), checkpoint.size)
 }
 
 /// Lists a node's checkpoint files: the newest first, then the others from oldest to newest.

@@ -309,7 +309,7 @@ impl Audit {
         }
         let (log_key, policy) = (options.log_key.clone(), options.policy.clone());
         let decisions = options.decisions.clone();
-        let end = checkpoint.as_ref().map(|it| checkpoints::sort_key(it.untrusted()));
+        let end = checkpoint.as_ref().map(|it| it.untrusted().sort_key());
         context.is_end_accepted = end.is_some() && end == accepted;
         let number = end.map(|(number, _)| number);
         // A shorter copy cannot be compared with the accepted checkpoint.
@@ -523,7 +523,7 @@ fn start_log(auditor: &mut Auditor, current: Option<&SignedCheckpoint>, stored: 
         auditor.kept(stored.number, stored.head);
     }
     if let Some(current) = current.map(SignedCheckpoint::untrusted) {
-        auditor.log(checkpoints::sort_key(current).0, checkpoints::head(current));
+        auditor.log(current.sort_key().0, checkpoints::head(current));
     }
 }
 

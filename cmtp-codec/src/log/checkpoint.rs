@@ -8,7 +8,7 @@ use signed_note::{Note, is_key_name_valid};
 use crate::hash::Digest;
 use crate::key::SignatureError;
 use crate::log::note::{NoteSigner, VerifierKey};
-use crate::log::{read_hash, read_number, write_hash};
+use crate::log::{parse_log_origin, read_hash, read_number, write_hash};
 use crate::trust::Verified;
 
 /// The size and tree hash of a log.
@@ -31,6 +31,12 @@ impl Checkpoint {
     /// Returns the SHA-256 hash of the text, by which an `opened` entry refers to the previous log.
     pub fn digest(&self) -> Digest {
         Digest::of(self.text().as_bytes())
+    }
+
+    /// Returns the log's number and the size, which order a node's checkpoints. An origin that is not a node's has the
+    /// number 0.
+    pub fn sort_key(&self) -> (u32, u64) {
+        (parse_log_origin(&self.origin).map_or(0, |(_, number)| number), self.size)
     }
 
     /// Signs the checkpoint with `log`, whose name replaces the origin.

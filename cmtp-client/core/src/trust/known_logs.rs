@@ -191,7 +191,9 @@ impl KnownLogs {
             (Some(last), None) => Ok(Some(last.clone())),
             // Another process or tab may have stored a newer one, which the node must continue too.
             (Some(last), Some(store)) => Ok(Some(match read(&store.path(node)) {
-                Ok(Some(stored)) if order(&stored) > order(last) => stored,
+                Ok(Some(stored)) if stored.untrusted().sort_key() > last.untrusted().sort_key() => {
+                    stored
+                }
                 _ => last.clone(),
             })),
             (None, None) => Ok(None),
@@ -292,7 +294,7 @@ impl KnownLogs {
         }
         // [AUD-23] An audit needs the last checkpoint of an earlier log to see what was lost.
         if let Some(earlier) = last.filter(|it| it.untrusted().origin != note.untrusted().origin) {
-            let number = parse_log_origin(&earlier.untrusted().origin).map_or(0, |it| it.1);
+            let number = earlier.untrusted().sort_key().0;
             write(store, path.with_extension(number.to_string()), &earlier)?;
         }
         write(store, path, note)?;
@@ -320,16 +322,11 @@ pub fn adopt_checkpoint(
     node: &PublicKey,
     note: &SignedCheckpoint,
 ) -> Result<(), KnownLogsError> {
-    if logs.last(node)?.is_none_or(|last| order(&last) < order(note)) {
+    if logs.last(node)?.is_none_or(|last| last.untrusted().sort_key() < note.untrusted().sort_key())
+    {
         let _or_stored_meanwhile = logs.store(node, note)?;
     }
     Ok(())
-}
-
-/// Returns the number of a checkpoint's log, and its size.
-fn order(note: &SignedCheckpoint) -> (Option<u32>, u64) {
-    let Checkpoint { origin, size, .. } = note.untrusted();
-    (parse_log_origin(origin).map(|(_, number)| number), *size)
 }
 
 /// Returns whether a verified checkpoint should replace the `last` one.
@@ -419,8 +416,7 @@ pub fn set_aside(
     path: &Path,
     note: &SignedCheckpoint,
 ) -> Result<PathBuf, KnownLogsError> {
-    let Checkpoint { origin, size, .. } = note.untrusted();
-    let number = parse_log_origin(origin).map_or(0, |(_, number)| number);
+    let (number, size) = note.untrusted().sort_key();
     create(home, EVIDENCE)?;
     let moved = home.file(EVIDENCE).join(format!("{}-known-{number}-{size}", node.multibase()));
     storage::rename(path, &moved)
