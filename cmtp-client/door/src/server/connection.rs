@@ -9,6 +9,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version};
 use bytes::Bytes;
+use cmtp_base::tls::is_handshake;
 use cmtp_client_core::in_process::ErrorLog;
 use futures::TryFutureExt;
 use hyper::body::Incoming;
@@ -76,7 +77,7 @@ impl<'a> HttpConnection<'a> {
         let Some(Ok(Ok(start))) = self.stop.run_until_cancelled(reading).await else {
             return ConnectionEnd::Close;
         };
-        if start.first() == Some(&TLS_HANDSHAKE) {
+        if is_handshake(&start) {
             self.log("a client speaks TLS to a plain port; use http:// in its URL");
             return ConnectionEnd::Close;
         }
@@ -238,8 +239,6 @@ async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>
 
 /// As many as a layer has fields, so that the gateway's own error explains its lower limit.
 const HEADERS_MAX: usize = cmtp_spec::limits::FIELDS_MAX as usize;
-/// The first byte that a TLS client sends.
-const TLS_HANDSHAKE: u8 = 0x16;
 /// Enough for the head of nearly any request.
 const FIRST_READ: usize = 2048;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The verification of servers, for outgoing HTTP and NATS connections.
+//! The verification of servers, for outgoing HTTP and NATS connections, and the detection of a TLS client.
 
 use std::error::Error;
 use std::path::Path;
@@ -74,6 +74,12 @@ pub fn client_with(
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Returns whether the first bytes of a connection are those of a TLS client.
+pub const fn is_handshake(start: &[u8]) -> bool {
+    // The record type `handshake` (RFC 8446, section 5.1).
+    matches!(start, [0x16, ..])
 }
 
 /// Returns the TLS error that caused `error`, if there is one.

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use axum::Router;
 use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
+use cmtp_base::tls::is_handshake;
 use cmtp_client_door::{ConnectionEnd, HttpConnection};
 use cmtp_server_store::descriptors;
 use cmtp_server_store::share::networks::address_key;
@@ -262,7 +263,7 @@ impl Frontend {
         }
         let end = match tls {
             // [TUN-22] A tunnel's client tries TLS first, so that is no mistake to warn of.
-            None if first.first() == Some(&TLS_HANDSHAKE) && self.sites.has_tunnel() => return,
+            None if is_handshake(first) && self.sites.has_tunnel() => return,
             None => {
                 let end = http.serve(&mut stream).await;
                 handover.serve(&mut stream, in_listener).await;
@@ -362,8 +363,6 @@ async fn reject_plain_http(stream: &mut TcpStream, first: &[u8]) -> io::Result<(
 
 const NEEDS_TLS: &str = "HTTP/1.0 400 Bad Request\r\ncontent-type: text/plain\r\n\r\n\
                          This port expects TLS; use https:// in the URL.\n";
-/// The first byte of a TLS connection.
-const TLS_HANDSHAKE: u8 = 0x16;
 const CONNECTIONS_MAX: usize = 16_384;
 /// Enough for an office behind one address.
 const PER_ADDRESS_MAX: usize = 2048;
