@@ -60,12 +60,7 @@ impl Version {
         content: &[u8],
         last: Option<&Self>,
     ) -> Result<Draft, RebuildError> {
-        let difference = last.and_then(|last| last.difference(content));
-        Ok(match (kind, difference) {
-            (EntryType::CONFIG, Some(it)) => Draft::note(EntryType::CONFIG_DIFFERENCE, &it)?,
-            (EntryType::POLICY, Some(it)) => Draft::note(EntryType::POLICY_DIFFERENCE, &it)?,
-            _ => Draft::note(kind, content)?,
-        })
+        Ok(Note::new(kind, content, last)?.draft)
     }
 
     /// Journals a set of policies. `last` is the newest set, if it is known, and is then replaced.
@@ -76,13 +71,8 @@ impl Version {
     ) -> Result<(), RebuildError> {
         // [JRN-29] After a failure, the newest set is unknown.
         let before = last.take();
-        let (note, differences) = match before.and_then(|it| Some((it.difference(listing)?, it))) {
-            Some((difference, before)) => {
-                (Draft::note(EntryType::POLICY_DIFFERENCE, &difference)?, before.differences + 1)
-            }
-            None => (Draft::note(EntryType::POLICY, listing)?, 0),
-        };
-        let index = journal.record(note).await?.index;
+        let Note { draft, differences } = Note::new(EntryType::POLICY, listing, before.as_ref())?;
+        let index = journal.record(draft).await?.index;
         *last = Some(Self { index, content: Bytes::copy_from_slice(listing), differences });
         Ok(())
     }
@@ -92,6 +82,30 @@ impl Version {
             return None;
         }
         Difference::encode(self.index, &self.content, new).filter(|it| it.len() < new.len() / 2)
+    }
+}
+
+/// A version that is not journalled yet.
+struct Note {
+    draft: Draft,
+    differences: usize,
+}
+
+impl Note {
+    fn new(kind: EntryType, content: &[u8], last: Option<&Version>) -> Result<Self, RebuildError> {
+        let difference_type = match kind {
+            EntryType::CONFIG => Some(EntryType::CONFIG_DIFFERENCE),
+            EntryType::POLICY => Some(EntryType::POLICY_DIFFERENCE),
+            _ => None,
+        };
+        if let Some(entry_type) = difference_type
+            && let Some(last) = last
+            && let Some(difference) = last.difference(content)
+        {
+            let draft = Draft::note(entry_type, &difference)?;
+            return Ok(Self { draft, differences: last.differences + 1 });
+        }
+        Ok(Self { draft: Draft::note(kind, content)?, differences: 0 })
     }
 }
 
