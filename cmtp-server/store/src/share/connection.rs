@@ -38,8 +38,7 @@ impl MemoryPermit<'_> {
     ///
     /// The amount is capped at the connection's total.
     pub async fn reserve(&mut self, bytes: usize) {
-        let held = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let wanted = bytes.min(self.memory.total).saturating_sub(held);
+        let wanted = bytes.min(self.memory.total).saturating_sub(self.bytes());
         if wanted == 0 {
             return;
         }
