@@ -18,6 +18,7 @@ import api_cases
 import caller
 import claim_cases
 import contracts
+import difference
 import duplex
 import door_cases
 import duplex_cases
@@ -38,6 +39,7 @@ import tokens
 import tunnel
 from bus import *
 from claim_cases import run_claim
+from difference import run_difference
 from door_cases import run_door
 from duplex_cases import run_input
 from fleet import run_fleet_certificate, run_fleet_erased, run_fleet_follows, run_fleet_roster
@@ -3005,7 +3007,8 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
          lambda: stamp_cases.make(File), lambda: fleet.make(File), lambda: claim_cases.make(File), lambda: inline_cases.make(File),
-         lambda: mcp_cases.make(File), lambda: door_cases.make(File), lambda: masked.make(File), lambda: tunnel.make(File)]
+         lambda: mcp_cases.make(File), lambda: door_cases.make(File), lambda: masked.make(File), lambda: tunnel.make(File),
+         lambda: difference.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

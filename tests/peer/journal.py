@@ -30,6 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cmtp-spec" / "vect
 import contracts
 import policies
 import reader
+from difference import apply_difference
 from masked import split_masked
 from reader import *
 from session import read_message, read_revoked
@@ -255,13 +256,12 @@ def read_commit(body: bytes, place: str, entries: Cursor | None = None, keys: Cu
 # --- what the entries say -----------------------------------------------------------------------------------------------
 
 
-def apply_difference(steps: bytes, old: bytes) -> bytes:
-    new = b""
-    while steps:
-        offset, length, count = (int.from_bytes(steps[at:at + 4], "big") for at in (0, 4, 8))
-        new += old[offset:offset + length] + steps[12:12 + count]
-        steps = steps[12 + count:]
-    return new
+def whole_version(difference: bytes, versions: list[bytes]) -> bytes:
+    """JRN-28. Entries may be read again, so this tries more than the last four versions."""
+    for earlier in reversed(versions):
+        with suppress(Malformed):
+            return apply_difference(difference, earlier)[1]
+    raise Malformed("JRN-28", "a difference fits no version")
 
 
 def check_members(text: str) -> None:
@@ -450,11 +450,7 @@ class Audit:
         require(H(content) == entry["seal"], "entry", f"F is not the digest of the {kind}")
         if kind.endswith("-difference"):
             kind = kind.removesuffix("-difference")
-            digest, steps = content[8:40], content[40:]
-            # Entries may be read again, so this tries more than the last four versions.
-            results = (apply_difference(steps, old) for old in reversed(self.versions[kind]))
-            content = next((result for result in results if H(result) == digest), b"")
-            require(H(content) == digest, "JRN-28", "a difference fits no version")
+            content = whole_version(content, self.versions[kind])
         if kind in self.versions:
             self.versions[kind].append(content)
         text = content.decode(errors="replace")

@@ -11,6 +11,7 @@
 
 mod api;
 mod claims;
+mod differences;
 mod envelopes;
 mod fleet;
 mod frames;
@@ -111,6 +112,7 @@ files! {
     mcp_routes: "mcp";
     door: "door";
     masked_frames: "masked";
+    setting_differences: "difference";
 }
 
 #[test]
@@ -427,6 +429,7 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "inline-token" => inline::token,
         "inline-response" => inline::response,
         "masked" => masked::frames,
+        "difference" => differences::difference,
         "mcp-endpoint" => mcp::endpoint,
         "mcp-request" => mcp::request,
         "stamp-file" => stamps::file,
