@@ -1,7 +1,6 @@
 //! The node's configuration: one TOML file, validated before anything starts.
 
 mod api;
-mod api_keys;
 mod api_queries;
 mod archive;
 mod audit;
@@ -46,6 +45,7 @@ use std::path::{Path, PathBuf};
 use cmtp_base::files::default_node_data;
 use cmtp_base::text;
 use cmtp_codec::{Element, Fqmn};
+use cmtp_server_store::api_keys::ApiKeysByApi;
 use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
@@ -54,7 +54,6 @@ pub use crate::config::api::StoreMax;
 pub use crate::config::api::api_of;
 pub use crate::config::api::{ApiSettings, withhold_at_added_apis};
 pub(crate) use crate::config::api::{ClientAddress, IdempotencyKey};
-pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile, ApiKeysByApi};
 pub use crate::config::archive::{ArchiveSettings, FleetSettings, archive_at};
 use crate::config::archive::{ArchiveTable, FleetTable};
 pub use crate::config::audit::AuditSettings;

@@ -14,11 +14,10 @@ use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::peers;
 use cmtp_server_core::access::policies::ActivePolicies;
-use cmtp_server_core::config::{
-    ApiKeyFile, Config, LOG, api_keys_of, shared_part, with_api_keys, with_shared,
-};
+use cmtp_server_core::config::{Config, LOG, api_keys_of, shared_part, with_api_keys, with_shared};
 use cmtp_server_core::service::Services;
 use cmtp_server_core::upstream::nats::Bus;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::clock::now;
 use cmtp_server_store::cluster::Epoch;
 use cmtp_server_store::journal::{Draft, Journal, JournalError};

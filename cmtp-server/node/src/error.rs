@@ -20,7 +20,7 @@ use crate::routes::RouteError;
 pub enum NodeError {
     /// A file of API keys cannot be read.
     #[error(transparent)]
-    ApiKeys(#[from] cmtp_server_core::config::ApiKeyError),
+    ApiKeys(#[from] cmtp_server_store::api_keys::ApiKeyError),
     /// The node's keys cannot be loaded or used.
     #[error(transparent)]
     Key(#[from] NodeKeysError),

@@ -10,7 +10,7 @@ use cmtp_base::entropy;
 use cmtp_codec::http::ApiName;
 use cmtp_codec::journal::{ApiKeyChange, NotedApiKey, Record};
 use cmtp_codec::session::Random;
-use cmtp_server_core::config::ApiKey;
+use cmtp_server_store::api_keys::ApiKey;
 use cmtp_server_store::index::Row;
 use cmtp_server_store::journal::{Draft, Journal, JournalError, Recorded};
 use cmtp_server_store::ledger::Ledger;

@@ -8,10 +8,11 @@ use std::path::Path;
 use cmtp_base::files::{Existing, directory_of, write_whole};
 use cmtp_codec::Digest;
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_server_core::config::{ApiKeyFile, Config};
+use cmtp_server_core::config::Config;
 use cmtp_server_gateway::listener::error::HttpsError;
 use cmtp_server_gateway::listener::files::create_private;
 use cmtp_server_node::Node;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_spec::binding;
 
 /// Creates the directory of each public API that has none, and permits the default group of its API

@@ -1,7 +1,7 @@
 //! The node's durable storage. The [`journal`] stores each exchange, and signs the receipt in its proof.
 //!
 //! The [`index`] and the transparency [`log`] are derived from the journal, and [`cluster`] replicates it
-//! with Raft. [`node_keys`] has the keys that sign it.
+//! with Raft. [`node_keys`] has the keys that sign it, and [`api_keys`] has the hashes of the users' keys.
 //!
 //! This crate uses the codec, the shared crates, and the client's core for `Identity`. It reads no
 //! configuration file and serves no request.
@@ -11,6 +11,7 @@
 
 #![expect(missing_docs, reason = "many items are public only for the other inner crates")]
 
+pub mod api_keys;
 pub mod clock;
 pub mod cluster;
 pub mod descriptors;

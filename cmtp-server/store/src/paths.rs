@@ -6,3 +6,5 @@ pub const JOURNAL: &str = "journal";
 pub const INDEX: &str = "index";
 /// The subdirectory that holds a backup until it has replaced the data.
 pub const RESTORING: &str = "restoring";
+/// The directory with the API keys of the HTTPS listener, in one subdirectory for each API.
+pub const DOORS: &str = "doors";

@@ -1,10 +1,11 @@
 //! The questions that the node's other crates ask about the APIs of a configuration.
 
 use cmtp_codec::http::ApiName;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of, http_api_of};
-use super::{ApiKeyFile, Bus, Config, ConsoleSettings, Destination, HttpServer, RouteConfig};
+use super::{Bus, Config, ConsoleSettings, Destination, HttpServer, RouteConfig};
 
 #[doc(hidden)]
 impl Config {

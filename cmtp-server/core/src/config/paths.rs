@@ -1,5 +1,6 @@
 //! The layout of the data directory.
 
+pub use cmtp_server_store::paths::DOORS;
 pub use cmtp_server_store::paths::INDEX;
 pub use cmtp_server_store::paths::JOURNAL;
 
@@ -15,7 +16,5 @@ pub const MINED: &str = "mined";
 pub const MINED_LOST: &str = "lost";
 /// The directory of a cluster member's identity and Raft log.
 pub const CLUSTER: &str = "cluster";
-/// The directory with the API keys of the HTTPS listener, in one subdirectory for each API.
-pub const DOORS: &str = "doors";
 /// The directory of the certificates that the node has obtained or made.
 pub const CERTIFICATES: &str = "certificates";

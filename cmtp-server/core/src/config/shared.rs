@@ -1,8 +1,9 @@
 //! The part of the configuration that all members of a cluster share.
 
+use cmtp_server_store::api_keys::ApiKeysByApi;
 use cmtp_spec::JournalMode;
 
-use crate::config::{ApiKeysByApi, Config, ConfigError};
+use crate::config::{Config, ConfigError};
 
 /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
 /// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,

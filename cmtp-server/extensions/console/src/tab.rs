@@ -4,8 +4,9 @@ use std::fmt;
 
 use cmtp_client_audit::summary::{CallRow, Start};
 use cmtp_codec::http::ApiName;
-use cmtp_server_core::config::{ApiKeyFile, Destination, RouteConfig};
+use cmtp_server_core::config::{Destination, RouteConfig};
 use cmtp_server_gateway::in_process::Current;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_spec::binding;
 
 /// [LOK-15] One list of calls. No readable call is in two.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive};
-use cmtp_server_core::config::{ApiKey, ApiKeyFault, ApiKeyFile};
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyFault, ApiKeyFile};
 use serde::{Deserialize, Serialize};
 
 /// The keys of one API at some time, without their names.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_client_audit::archive::{Archive, ArchiveError, NodeArchive, Object, Tag};
 use cmtp_codec::Digest;
-use cmtp_server_core::config::ApiKeyFile;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::clock;
 use cmtp_server_store::node_keys::{CurrentKeys, Encrypted, NodeKeys};
 

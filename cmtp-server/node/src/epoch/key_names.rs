@@ -6,7 +6,8 @@ use std::io;
 
 use cmtp_base::entropy;
 use cmtp_codec::session::Random;
-use cmtp_server_core::config::{ApiKeysByApi, api_keys_of, with_api_keys};
+use cmtp_server_core::config::{api_keys_of, with_api_keys};
+use cmtp_server_store::api_keys::ApiKeysByApi;
 use cmtp_server_store::journal::{Draft, Journal};
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_spec::EntryType;

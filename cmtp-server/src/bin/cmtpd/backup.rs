@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use cmtp_server_core::config::ApiKeyFile;
 use cmtp_server_node::backup::BackedUp;
 use cmtp_server_ops::cluster::backup::back_up;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::journal::REPAIR_ADVICE;
 use serde_json::json;
 

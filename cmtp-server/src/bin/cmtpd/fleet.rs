@@ -14,8 +14,8 @@ use cmtp_client::{printable, text};
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::http::ApiName;
 use cmtp_server::Config;
-use cmtp_server_core::config::{ApiKey, ApiKeyFile};
 use cmtp_server_ops::fleet::{self, FleetKey, NodeAddress, NodeLine, Retirement};
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyFile};
 use serde_json::json;
 
 use crate::amounts;

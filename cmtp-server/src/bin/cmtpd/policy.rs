@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::team::ListedMember;
 use cmtp_server::Config;
-use cmtp_server_core::config::ApiKeyFile;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use serde_json::json;
 
 use crate::output::{Output, print_json};

@@ -17,9 +17,10 @@ use cmtp_server_core::access::issuers::{
     Audiences, Bearer, BearerError, IssuerOpenError, Issuers, fetch_count, reopen_issuers,
     wait_for_fetches_since,
 };
-use cmtp_server_core::config::{ApiKey, ApiKeyFile, Config};
+use cmtp_server_core::config::Config;
 use cmtp_server_core::telemetry::AccessRecord;
 use cmtp_server_node::key_history::KeyHistory;
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyFile};
 use cmtp_server_store::clock::{self, Micros};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;

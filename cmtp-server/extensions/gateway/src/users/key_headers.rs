@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cmtp_codec::http::with_hyphens;
-use cmtp_server_core::config::ApiKey;
+use cmtp_server_store::api_keys::ApiKey;
 
 use crate::users::headers::remove_values;
 

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, header};
 use cmtp_client_door::Problem;
 use cmtp_codec::http::is_secret;
 use cmtp_server_core::access::issuers::Issuers;
-use cmtp_server_core::config::ApiKey;
+use cmtp_server_store::api_keys::ApiKey;
 use cmtp_view::basic_credentials;
 use memchr::memmem;
 use percent_encoding::percent_decode;

@@ -6,7 +6,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client_core::in_process::ErrorWord;
 use cmtp_client_door::Problem;
-use cmtp_server_core::config::ApiKey;
+use cmtp_server_store::api_keys::ApiKey;
 use cmtp_view::basic_credentials;
 use memchr::memmem;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};

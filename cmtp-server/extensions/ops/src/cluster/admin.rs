@@ -8,12 +8,13 @@ use bytes::Bytes;
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, KeyList, Mark, PolicyFiles, Verified};
 use cmtp_server_core::config::{
-    ApiKeysByApi, Config, ConfigError, api_keys_of, shared_part, with_api_keys, with_shared,
+    Config, ConfigError, api_keys_of, shared_part, with_api_keys, with_shared,
 };
 use cmtp_server_node::NodeError;
 use cmtp_server_node::epoch::SharedSettings;
 use cmtp_server_node::peer_files::PEERS;
 use cmtp_server_node::replica::Digests;
+use cmtp_server_store::api_keys::ApiKeysByApi;
 use cmtp_server_store::cluster::{ClusterStatus, LEVEL, MemberStatus, MembershipError, Peer};
 use cmtp_server_store::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
 use futures::future::join_all;

@@ -25,15 +25,14 @@ use cmtp_client_audit::archive::{Archive, NodeArchive};
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::team::{Change, MemberState};
 use cmtp_codec::{Mark, PublicKey};
-use cmtp_server_core::config::{
-    ApiKeyFile, ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, archive_at,
-};
+use cmtp_server_core::config::{ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, archive_at};
 use cmtp_server_node::archive::{ArchiveState, ArchivedSecrets};
 use cmtp_server_node::backup::files::{chown_tree, copy_dir};
 use cmtp_server_node::backup::{BackedUp, copy_data, mark_as_copy};
 use cmtp_server_node::keys::{EMPTY_MARK, rotate};
 use cmtp_server_node::peer_files::PEERS;
 use cmtp_server_node::repeat::Removals;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::clock;
 use cmtp_server_store::journal::last_time;
 use cmtp_server_store::log::{keep_lost_checkpoint, keep_lost_claim, newest_checkpoint};

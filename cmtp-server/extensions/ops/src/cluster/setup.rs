@@ -7,10 +7,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use cmtp_codec::PublicKey;
-use cmtp_server_core::config::{ApiKeyFile, JOURNAL};
+use cmtp_server_core::config::JOURNAL;
 use cmtp_server_node::NodeError;
 use cmtp_server_node::archive::ArchiveState;
 use cmtp_server_node::backup::is_copy;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::cluster::message::{decode_response, encode};
 use cmtp_server_store::cluster::{LEVEL, Origin};
 use cmtp_server_store::node_keys::NodeKeys;

@@ -14,7 +14,7 @@ use cmtp_client::{PublicKey, text};
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::{Https, prepare_apis};
 use cmtp_server::{Bus, Config, ConsoleSettings};
-use cmtp_server_core::config::{ApiKey, ApiKeyFile};
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyFile};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

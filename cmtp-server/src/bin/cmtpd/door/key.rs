@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use cmtp_client::printable;
 use cmtp_client::program::table;
 use cmtp_codec::http::DoorUser;
-use cmtp_server_core::config::{ApiKey, ApiKeyError, ApiKeyFault};
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyError, ApiKeyFault};
 use cmtp_spec::binding;
 use serde_json::{Value, json};
 

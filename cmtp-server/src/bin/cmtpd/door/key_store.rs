@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_codec::http::ApiName;
 use cmtp_server::cluster::{self, Admin};
-use cmtp_server_core::config::{ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile};
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyError, ApiKeyFault, ApiKeyFile};
 use cmtp_spec::binding;
 
 use crate::data::Data;

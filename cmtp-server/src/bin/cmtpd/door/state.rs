@@ -12,7 +12,7 @@ use cmtp_client::{Existing, Identity, entropy, text, write_whole};
 use cmtp_codec::Digest;
 use cmtp_codec::http::ApiName;
 use cmtp_server::Config;
-use cmtp_server_core::config::ApiKeyFile;
+use cmtp_server_store::api_keys::ApiKeyFile;
 use data_encoding::HEXLOWER;
 
 use crate::owner;

@@ -14,7 +14,7 @@ use cmtp_codec::team::{MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
 use cmtp_server::https::Https;
 use cmtp_server::{Config, ConsoleSettings};
-use cmtp_server_core::config::ApiKey;
+use cmtp_server_store::api_keys::ApiKey;
 use cmtp_spec::{Opcode, binding};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use cmtp_base::files::FileStamp;
-use cmtp_server_core::config::{ApiKey, ApiKeyError, ApiKeyFile};
 use cmtp_server_node::key_history::KeyHistory;
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyError, ApiKeyFile};
 
 /// The file, and the result of the last look at it.
 #[derive(Debug)]

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use cmtp_base::files::{Existing, directory_of, write_whole};
 use cmtp_client_audit::archive::NodeArchive;
 use cmtp_server_core::config::{
-    ApiKeyFile, ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, MINED, MINED_LOST,
-    named_files, stored_table,
+    ArchiveSettings, CERTIFICATES, Config, DOORS, JOURNAL, MINED, MINED_LOST, named_files,
+    stored_table,
 };
 use cmtp_server_node::archive::ArchivedSecrets;
 use cmtp_server_node::backup::files::{copy_dir, create_private_dir};
+use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::node_keys::{NodeKeys, RootKey};
 
 use crate::cluster::restore::access::{write_peers, write_policies};

@@ -11,9 +11,10 @@ use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::journal::SettingReader;
 use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_codec::{Entry, PublicKey};
-use cmtp_server_core::config::{ApiKey, ApiKeyFault, ApiKeyFile, JOURNAL, api_keys_of};
+use cmtp_server_core::config::{JOURNAL, api_keys_of};
 use cmtp_server_node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
 use cmtp_server_node::repeat::Removals;
+use cmtp_server_store::api_keys::{ApiKey, ApiKeyFault, ApiKeyFile};
 use cmtp_server_store::clock::{self, Micros};
 use cmtp_spec::EntryType;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 
-use crate::config::api_keys::{ApiKey, ApiKeyError, check_names};
+use crate::api_keys::{ApiKey, ApiKeyError, check_names};
 
 /// An invalid entry in a list of API keys. It admits nobody, and the other entries stay in force.
 #[derive(Debug, thiserror::Error)]

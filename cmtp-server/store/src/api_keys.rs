@@ -11,13 +11,13 @@ use cmtp_base::entropy;
 use cmtp_base::text::TextError;
 use cmtp_codec::Digest;
 use cmtp_codec::http::DoorUser;
-use cmtp_server_store::clock::{self, Micros};
 use cmtp_spec::{SECOND, limits};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-pub use crate::config::api_keys::fault::ApiKeyFault;
-pub use crate::config::api_keys::file::ApiKeyFile;
+pub use crate::api_keys::fault::ApiKeyFault;
+pub use crate::api_keys::file::ApiKeyFile;
+use crate::clock::{self, Micros};
 
 /// The keys of several APIs, by the name of the API.
 pub type ApiKeysByApi = BTreeMap<String, Vec<ApiKey>>;

@@ -9,8 +9,8 @@ use cmtp_base::files::{Existing, FileStamp, directory_of, write_whole};
 use cmtp_base::text;
 use cmtp_codec::http::ApiName;
 
-use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeysByApi, FILE_MAX};
-use crate::config::paths::DOORS;
+use crate::api_keys::{ApiKey, ApiKeyError, ApiKeysByApi, FILE_MAX};
+use crate::paths::DOORS;
 
 /// A file with API keys. Changes are atomic and durable, and several processes may make them.
 #[derive(Clone, Debug)]
