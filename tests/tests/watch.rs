@@ -167,6 +167,58 @@ async fn initial_values_need_no_request_per_key() {
     assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
 }
 
+#[tokio::test]
+async fn changed_values_need_no_request_per_key() {
+    // [EVT-10] [EVT-3]
+    let node = Node::start("");
+    let state = State::new(Caller::allowed(&node, &ALL).channel());
+    let scope = ["--read", "0xS:0x001", "--read", "0xS:0x001:004", "--read", "0xE:**"];
+    let guest = State::new(Caller::allowed(&node, &scope).channel());
+    let mut watch = state.watch_with_values("0x001").await.unwrap();
+    let mut guests = guest.watch_with_values("0x001").await.unwrap();
+    let mut keys_only = state.watch("0x001").await.unwrap();
+    for watch in [&mut watch, &mut guests, &mut keys_only] {
+        assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
+    }
+    let reads = || pieces(&node).iter().filter(|it| it.entry.opcode == Opcode::S).count();
+    let before = reads();
+    let mut values = vec![vec![], vec![0], vec![0xff], vec![b'x'; 20_000]];
+    values.extend((0..100).map(|number| format!("value\t{number}").into_bytes()));
+    // A line has room for 16 of these.
+    values.extend(vec![vec![b'y'; 16_000]; 17]);
+    let changes =
+        values.iter().enumerate().map(|(key, it)| (format!("{key:03}"), Change::put(it.clone())));
+    state.write_all("0x001", changes).await.unwrap();
+    state.write("0x001:004", Change::put("alone")).await.unwrap();
+    values.push(b"alone".to_vec());
+    for value in &values {
+        assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), value);
+        assert_eq!(keys_only.next_update().await.unwrap().unwrap().value, None);
+    }
+    for value in ["value\t0", "alone"] {
+        assert_eq!(guests.next_update().await.unwrap().unwrap().value.unwrap(), value);
+    }
+    assert_eq!(reads(), before + 2);
+}
+
+#[tokio::test]
+async fn a_feed_sends_no_expired_value() {
+    // [EVT-10] [STT-4]
+    let node = Node::start("");
+    let state = State::new(Caller::allowed(&node, &ALL).channel());
+    let mut watch = state.watch_with_values("0x001").await.unwrap();
+    let change = Change::put("x").expires_after(Duration::from_secs(1));
+    state.write("0x001:lease", change).await.unwrap();
+    while state.get("0x001:lease").await.unwrap().is_some() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // The watch subscribes only now.
+    assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
+    let update = watch.next_update().await.unwrap().unwrap();
+    assert_eq!(Some(update.watched), put("0x001:lease", 1));
+    assert_eq!((update.value, update.cause), (None, Some(RemovalCause::Expired)));
+}
+
 #[test]
 fn checks_of_many_renewed_keys_do_not_hold_up_changes() {
     let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
@@ -202,7 +254,7 @@ async fn values_are_read_ahead_in_order_and_within_bounds() {
     let state = State::new(Caller::allowed(&node, &ALL).channel());
     let reads = || pieces(&node).iter().filter(|it| it.entry.opcode == Opcode::S).count();
     // The watch reads 64 values ahead, or 4 MiB.
-    for (above, count, size, ahead) in [("0x001", 100, 4, 64), ("0x002", 3, 1_500_000, 2)] {
+    for (above, count, size, ahead) in [("0x001", 70, 17_000, 64), ("0x002", 3, 1_500_000, 2)] {
         let mut watch = state.watch_with_values(above).await.unwrap();
         assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
         let value = |number: u8| vec![b'a' + number % 26; size];

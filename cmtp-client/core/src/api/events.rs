@@ -181,6 +181,12 @@ impl Events {
         self
     }
 
+    /// [EVT-10] Requests small values with the changes of a feed.
+    pub(crate) fn with_values(mut self) -> Self {
+        self.fields.push(("include", "values".to_owned()));
+        self
+    }
+
     /// Waits until the node has confirmed the subscription. [`Events::next`] does this too, if
     /// needed.
     ///
@@ -383,9 +389,7 @@ impl Event {
 
     /// Returns the payload. It is empty for an erased event and for a change.
     pub fn data(&self) -> Vec<u8> {
-        let text = |name: &str| self.json[name].as_str();
-        let bytes = || BASE64.decode(text("base64")?.as_bytes()).ok();
-        text("data").map(|it| it.as_bytes().to_vec()).or_else(bytes).unwrap_or_default()
+        data_of(&self.json).unwrap_or_default()
     }
 
     /// In a group, returns 1 plus the number of times that the event was handed back.
@@ -410,6 +414,12 @@ impl Event {
     pub const fn json(&self) -> &Value {
         &self.json
     }
+}
+
+/// Returns the bytes in the member `data` or `base64` of an event or a change.
+pub(super) fn data_of(json: &Value) -> Option<Vec<u8>> {
+    let bytes = || BASE64.decode(json["base64"].as_str()?.as_bytes()).ok();
+    json["data"].as_str().map(|it| it.as_bytes().to_vec()).or_else(bytes)
 }
 
 /// [GRP-14] Returns the fields with which a new member joins its group, now and after each reconnect.

@@ -14,7 +14,7 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::api::events::{Event, Events, EventsError};
+use crate::api::events::{Event, Events, EventsError, data_of};
 use crate::api::state::{KeptRow, Presence, State, StateError};
 use crate::api::watch::live_keys::LiveKeys;
 use crate::api::watch::updates::{Updates, WantedValue};
@@ -224,8 +224,10 @@ impl Watch {
         } else {
             let expires = change["expires"].as_str().and_then(micros);
             self.live.put(&key, version, expires);
-            let wanted = self.wanted(change["size"].as_u64(), expires);
-            self.updates.push(Update::new(Watched::Put { key, version }), wanted);
+            let value = data_of(change).map(Bytes::from);
+            let wanted = self.wanted(change["size"].as_u64(), expires).filter(|_| value.is_none());
+            let update = Update { value, ..Update::new(Watched::Put { key, version }) };
+            self.updates.push(update, wanted);
         }
         Some(())
     }

@@ -31,6 +31,7 @@ use cmtp_spec::{FieldIndex, Status};
 
 use crate::state::batch::Batch;
 use crate::state::checks::check_whole;
+pub(crate) use crate::state::inline::{FeedValue, includes_values};
 use crate::state::list::Verb;
 pub(crate) use crate::state::rows::KeyState;
 pub use crate::state::rows::Rows;

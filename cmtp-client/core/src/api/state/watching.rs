@@ -37,7 +37,7 @@ impl State {
     }
 
     /// Like [`State::watch`], but [`Watch::next_update`] returns each value too. Small values
-    /// arrive with the list of keys, and the others are read up to 64 at a time.
+    /// arrive with their keys, and the others are read up to 64 at a time.
     ///
     /// # Errors
     /// [`StateError`].
@@ -48,6 +48,7 @@ impl State {
     async fn start_watch(&self, key: &str, with_values: bool) -> Result<Watch, StateError> {
         // The feed starts before the keys are read, so no change falls between the two.
         let changes = self.changes_from_now(key).await?.with_erasures();
+        let changes = if with_values { changes.with_values() } else { changes };
         let mut listed = Vec::from_iter(self.own_row(key).await?);
         let fields = match with_values {
             // [EVT-10] A larger page would not carry more values.

@@ -12,13 +12,12 @@ use cmtp_server_core::access::recheck::CallerRights;
 use cmtp_server_core::service::fields::text;
 use cmtp_server_core::service::{Call, Reply};
 use cmtp_server_store::clock;
-use cmtp_server_store::index::Index;
 use cmtp_server_store::journal::Follower;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::pool::Portion;
 use futures::{StreamExt, stream};
 
-use crate::events::changes::change::Write;
+use crate::events::changes::change::{Recipient, Write};
 use crate::events::changes::router::{Next, Router, Subscription, writes};
 use crate::events::gaps::Gaps;
 use crate::events::lines::SEGMENT;
@@ -27,12 +26,13 @@ use crate::events::recent::Recent;
 use crate::events::start_point::{FROM, StartPoint, time_of};
 use crate::floors::Floors;
 use crate::names;
+use crate::state::{Rows, includes_values};
 
 /// The change feeds of a node.
 pub(super) struct Feeds {
     recent: Arc<Recent<Write>>,
     router: Arc<Router>,
-    index: Arc<Index>,
+    rows: Rows,
 }
 
 /// A follower's position in the journal.
@@ -42,6 +42,8 @@ struct Feed {
     /// The feed reports changes to this target and to all targets below it.
     target: String,
     wants_erasures: bool,
+    /// Set if the follower wants values. They tell whether a value has expired.
+    rows: Option<Rows>,
     numbers: FeedNumbers,
     caller_rights: CallerRights,
     budget: Portion<'static>,
@@ -61,9 +63,9 @@ struct Charged {
 }
 
 impl Feeds {
-    pub(super) fn new(journal: Follower, index: Arc<Index>) -> Self {
+    pub(super) fn new(journal: Follower, rows: Rows) -> Self {
         let recent = Arc::new(Recent::new(journal));
-        Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent, index }
+        Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent, rows }
     }
 
     /// Streams the changes to the target after `0xE:`, and to all targets below it.
@@ -75,7 +77,7 @@ impl Feeds {
     ) -> Result<Reply, Refusal> {
         let (target, journal) = (names::followed(call.target), self.recent.journal());
         let (from, durable) = (StartPoint::read(call.origin, FROM)?, journal.durable());
-        let numbers = FeedNumbers(Floors::read(&self.index)?);
+        let numbers = FeedNumbers(Floors::read(self.rows.index())?);
         let mut first = match from {
             Some(StartPoint::Number(number)) => number,
             Some(time) => numbers.of(time.number(0..durable, |entry| time_of(journal, entry))?),
@@ -109,6 +111,7 @@ impl Feeds {
         };
         let feed = Feed {
             wants_erasures,
+            rows: includes_values(call)?.then(|| self.rows.clone()),
             numbers,
             recent: Arc::clone(&self.recent),
             subscription: self.router.subscribe(&target),
@@ -175,6 +178,8 @@ impl Feed {
             tokio::time::sleep(RETRY).await;
             return Ok(None);
         };
+        let recipient =
+            Recipient { followed: &self.target, rights: &rights, rows: self.rows.as_ref() };
         for (index, write) in writes.iter().enumerate() {
             let Some(&entry) = self.due.front() else { break };
             let number = self.numbers.of(entry);
@@ -183,7 +188,7 @@ impl Feed {
             if self.wants_erasures && ends_run {
                 return Ok(Some(write.notice(number)));
             }
-            if let Some(line) = write.line(number, &self.target, &rights) {
+            if let Some(line) = write.line(entry, number, &recipient) {
                 return Ok(Some(line));
             }
             self.due.pop_front();

@@ -48,7 +48,7 @@ struct ChannelTail {
 
 impl Channels {
     pub fn new(rows: Rows, journal: Follower) -> Self {
-        let feeds = Arc::new(Feeds::new(journal.clone(), Arc::clone(rows.index())));
+        let feeds = Arc::new(Feeds::new(journal.clone(), rows.clone()));
         let store = EventStore::new(rows, journal);
         Self { groups: Groups::new(store.clone()), store, feeds, stages: Arc::default() }
     }

@@ -31,7 +31,7 @@ pub(crate) struct Watch {
     /// Exit after this many changes.
     #[arg(long, value_name = "NUMBER")]
     count: Option<u64>,
-    /// Omit the values. Each changed or large value otherwise costs a request.
+    /// Omit the values. Each large value otherwise costs a request.
     #[arg(long)]
     keys_only: bool,
     /// Print each line as JSON.

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use crate::events::line;
 use crate::events::recent::Decoded;
 use crate::names;
-use crate::state::{RecordedWrite, Written};
+use crate::state::{FeedValue, RecordedWrite, Rows, Written};
 
-/// The changes of one journal entry, without their values.
+/// The changes of one journal entry.
 #[derive(Clone)]
 pub(super) struct Write {
     time: u64,
@@ -30,6 +30,15 @@ struct Change {
     target: String,
     /// The other members of its JSON object.
     details: Value,
+    value: Option<FeedValue>,
+}
+
+/// The follower that a line is made for.
+pub(super) struct Recipient<'a> {
+    pub(super) followed: &'a str,
+    pub(super) rights: &'a StreamRights,
+    /// Set if it wants values.
+    pub(super) rows: Option<&'a Rows>,
 }
 
 impl Write {
@@ -43,9 +52,9 @@ impl Write {
         line::erased(number, self.time)
     }
 
-    /// Returns the line for a follower of `followed`, or `None` if the write changed nothing there
-    /// that the follower may read.
-    pub(super) fn line(&self, number: u64, followed: &str, rights: &StreamRights) -> Option<Bytes> {
+    /// Returns the line of this `entry`, or `None` if it changed nothing that the recipient follows and may read.
+    pub(super) fn line(&self, entry: u64, number: u64, recipient: &Recipient<'_>) -> Option<Bytes> {
+        let Recipient { followed, rights, rows } = *recipient;
         let is_visible = |Change { target, .. }: &&Change| {
             let rest = target.strip_prefix(followed);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
@@ -53,10 +62,10 @@ impl Write {
                 && Fqmn::parse_target(target).is_ok_and(|it| rights.may(&it))
         };
         let mut changes: Vec<_> =
-            self.changes.iter().filter(is_visible).map(Change::json).collect();
+            self.changes.iter().filter(is_visible).map(|it| it.json(entry, rows)).collect();
         let mut line = match self.is_batch && !changes.is_empty() {
             // A single line, so that a follower that loses the stream has all of the batch or none.
-            true => json!({ "changes": changes }),
+            true => Value::from_iter([("changes", changes)]),
             false => changes.pop()?,
         };
         line["sequence"] = json!(number);
@@ -67,11 +76,15 @@ impl Write {
 
 impl Decoded for Write {
     fn decode(piece: &Record) -> Self {
+        let mut room = VALUES_BYTES;
+        let mut of_key = |written: &Written| {
+            let change = Change::of_key(written, room);
+            room -= change.value_size();
+            change
+        };
         let (is_batch, changes) = match RecordedWrite::read(piece) {
-            Some(RecordedWrite::One(written)) => (false, vec![Change::of_key(&written)]),
-            Some(RecordedWrite::Batch(written)) => {
-                (true, written.iter().map(Change::of_key).collect())
-            }
+            Some(RecordedWrite::One(written)) => (false, vec![of_key(&written)]),
+            Some(RecordedWrite::Batch(written)) => (true, written.iter().map(of_key).collect()),
             None => (false, names::name_write(piece).iter().map(Change::of_name).collect()),
         };
         let is_erased = is_erasure(&piece.entry)
@@ -80,26 +93,40 @@ impl Decoded for Write {
     }
 
     fn weight(&self) -> usize {
-        self.targets().map(|target| target.len() + DETAILS_BYTES).sum()
+        self.changes.iter().map(|it| it.target.len() + DETAILS_BYTES + it.value_size()).sum()
     }
 }
 
 impl Change {
-    fn of_key(written: &Written) -> Self {
+    /// Includes a small value if that fits `room` bytes.
+    fn of_key(written: &Written, room: usize) -> Self {
         let mut details = json!({ "version": written.version, "size": written.info.size });
         if let Some(expires) = written.info.expires.and_then(text_of) {
             details["expires"] = json!(expires);
         }
-        Self { target: format!("{}:{}", Opcode::S, written.key), details }
+        let value = FeedValue::new(written, room);
+        Self { target: format!("{}:{}", Opcode::S, written.key), details, value }
     }
 
     fn of_name(record: &names::Record) -> Self {
-        Self { target: format!("{}:{}", Opcode::R, record.name), details: record.json() }
+        Self {
+            target: format!("{}:{}", Opcode::R, record.name),
+            details: record.json(),
+            value: None,
+        }
     }
 
-    fn json(&self) -> Value {
+    fn value_size(&self) -> usize {
+        self.value.as_ref().map_or(0, FeedValue::size)
+    }
+
+    /// [EVT-10] Includes the value only with `rows`.
+    fn json(&self, entry: u64, rows: Option<&Rows>) -> Value {
         let mut json = self.details.clone();
         json["changed"] = json!(self.target);
+        if let Some((value, rows)) = self.value.as_ref().zip(rows) {
+            value.add_to(&mut json, rows, entry);
+        }
         json
     }
 }
@@ -112,3 +139,5 @@ pub(super) fn is_erasure(entry: &Entry) -> bool {
 
 /// Approximate size of a change's JSON object in memory, in bytes.
 const DETAILS_BYTES: usize = 512;
+/// Maximum total size of the values in a line: 256 bytes for each key of the largest batch.
+const VALUES_BYTES: usize = 256 << 10;
