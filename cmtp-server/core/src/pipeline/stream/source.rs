@@ -9,7 +9,7 @@ use cmtp_spec::limits;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::time::Instant;
 
-use crate::pipeline::stream::StreamEnd;
+use crate::pipeline::stream::{BULK_MIN, StreamEnd};
 use crate::service::Segments;
 
 /// A service's bytes, cut into segments.
@@ -76,9 +76,13 @@ impl SegmentSource {
         }
     }
 
-    /// Lets the service finish its next chunk, and never returns.
+    /// Joins small chunks for the next segment, lets the service finish one more, and never returns.
     pub(crate) async fn read_ahead(&mut self) -> Infallible {
-        self.fill().await;
+        self.next_chunk().await;
+        while !self.rest.is_empty() && self.started.len() + self.rest.len() < BULK_MIN {
+            self.started.extend_from_slice(&mem::take(&mut self.rest));
+            self.next_chunk().await;
+        }
         future::pending().await
     }
 
@@ -140,3 +144,21 @@ impl SegmentSource {
 
 /// Maximum bytes in a segment's body, which bounds the data that is not sealed yet.
 pub(crate) const SEGMENT: usize = limits::SEGMENT_BYTES_MAX as usize;
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::yield_now;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn chunks_that_arrive_in_turn_during_a_commit_share_a_segment() {
+        let chunks = stream::repeat(()).then(|()| yield_now()).map(|()| Ok(Bytes::from("abcd")));
+        let mut source = SegmentSource::new(chunks.boxed());
+        tokio::select! {
+            never = source.read_ahead() => match never {},
+            () = stream::iter(0..BULK_MIN).for_each(|_| yield_now()) => {}
+        }
+        assert_eq!(source.take_ready().len(), BULK_MIN);
+    }
+}
