@@ -12,7 +12,7 @@ use cmtp_spec::Opcode;
 use serde::Serialize;
 
 use crate::state::cursor;
-use crate::state::rows::{KeyState, Rows, Version, key_of, key_prefix};
+use crate::state::rows::{KeyState, Rows, Version, key_prefix};
 
 /// The verb of a State read that requests a listing instead of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,6 @@ pub(super) async fn keys(
     caller_rights: CallerRights,
     budget: &mut Portion<'_>,
 ) -> Result<Page, Refusal> {
-    let view = View::durable(rows.index());
     let now = clock::now();
     let limit = limit(call, MAX_SCANNED)?;
     let below = key_prefix(&format!("{}:", key(call.target)));
@@ -88,15 +87,21 @@ pub(super) async fn keys(
     let after = text(call.origin, AFTER)?.unwrap_or(call.target.target());
     let mut last = cursor::position(rows, call, after)?;
     let mut page = Page::default();
+    let mut unread = Vec::new().into_iter();
+    let mut read_max = 1;
     // Hidden and removed keys cost as much as listed ones.
     for _ in 0..MAX_SCANNED {
-        let from = prefix_end(key_prefix(&last));
-        let row = view.first(from.as_slice().max(below)..&end)?;
-        let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
+        if unread.as_slice().is_empty() {
+            let from = prefix_end(key_prefix(&last));
+            unread = rows.key_states(from.as_slice().max(below)..&end, read_max, now)?.into_iter();
+            // A read also gets old versions, so it grows only while it finds as many keys.
+            read_max = (2 * unread.len()).min(READ_ROWS);
+        }
+        let Some((key, state)) = unread.next() else { return Ok(page) };
         let target = format!("{}:{key}", Opcode::S);
         let mut has_grown = false;
         // [STT-5] Each key is authorized as if it were the target.
-        if let KeyState::Value(version) = rows.key_state(&view, &key, now)?
+        if let KeyState::Value(version) = state
             && Fqmn::parse_target(&target).is_ok_and(|it| caller_rights.may(&it))
         {
             let is_step = !page.keys.is_empty() && page.keys.len().is_multiple_of(PAGE);
@@ -184,3 +189,5 @@ const MAX_GROWN_BYTES: u64 = 2 << 20;
 const ROW_BYTES: u64 = 160;
 /// Maximum number of keys examined for one page.
 const MAX_SCANNED: usize = 10_000;
+/// Maximum number of index rows in one read.
+const READ_ROWS: usize = 128;

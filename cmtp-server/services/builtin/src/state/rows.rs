@@ -1,5 +1,6 @@
 //! Index layout of State: one row per version of a key, newest first.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::hmac;
@@ -103,14 +104,47 @@ impl Rows {
     ) -> Result<KeyState, Refusal> {
         let newest = view.first_with_prefix(&key_prefix(key))?;
         let newest = newest.and_then(|(row, entry, value)| Version::read(&row, entry, &value));
-        Ok(match (self.tombstone(view, key)?, newest) {
+        Ok(self.state_of(view, newest, self.tombstone(view, key)?, now))
+    }
+
+    /// Returns the keys of the first `max` durable version rows in `range`, with their states at `now`.
+    pub(super) fn key_states(
+        &self,
+        range: Range<&[u8]>,
+        max: usize,
+        now: u64,
+    ) -> Result<Vec<(String, KeyState)>, Refusal> {
+        let view = View::durable(&self.index);
+        let found = self.index.range(range, max).map_err(|error| unreadable(&error))?;
+        let has_tombstones = view.first_with_prefix(&[ERASED])?.is_some();
+        let mut states: Vec<(String, KeyState)> = Vec::new();
+        for (row, stored) in found {
+            let Some(key) = key_of(&row) else { break };
+            if states.last().is_some_and(|(previous, _)| *previous == key) {
+                continue;
+            }
+            let newest = Version::read(&row, Some(stored.entry), &stored.value);
+            let tombstone = if has_tombstones { self.tombstone(&view, &key)? } else { None };
+            states.push((key, self.state_of(&view, newest, tombstone, now)));
+        }
+        Ok(states)
+    }
+
+    fn state_of(
+        &self,
+        view: &View<'_>,
+        newest: Option<Version>,
+        tombstone: Option<(u64, KeyState)>,
+        now: u64,
+    ) -> KeyState {
+        match (tombstone, newest) {
             (Some((version, state)), newest) if newest.is_none_or(|it| it.version <= version) => {
                 state
             }
             (_, Some(version)) if self.is_live(view, &version, now) => KeyState::Value(version),
             (_, Some(Version { version, .. })) => KeyState::Removed(version),
             (_, None) => KeyState::Absent,
-        })
+        }
     }
 
     /// Returns up to `max` stored versions of `key` that are older than `before`, newest first.
@@ -246,7 +280,7 @@ pub(crate) fn key_prefix(key: &str) -> Vec<u8> {
 }
 
 /// Extracts the State key from the key of a version row.
-pub(crate) fn key_of(row: &[u8]) -> Option<String> {
+fn key_of(row: &[u8]) -> Option<String> {
     let (_, row) = row.split_first()?;
     let key = row.get(..row.len().checked_sub(9)?)?;
     String::from_utf8(key.to_vec()).ok()
@@ -284,3 +318,32 @@ const EXPIRED: &[u8] = &[1];
 const REMOVED: u64 = u64::MAX;
 /// Stored as the expiry time of a value without a `ttl`.
 const NEVER: u64 = u64::MAX;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::state::version::Value;
+
+    #[test]
+    fn one_read_gives_the_states_of_many_keys() {
+        let rows = Rows::new(Arc::default(), &[7; 32]);
+        let put = |key: &str, version, has_value: bool, ttl| {
+            let value = has_value.then(|| Value { data: Bytes::new(), content_type: None });
+            (1, Rows::written(&Written::new(key.to_owned(), version, value, ttl, 0)))
+        };
+        let erasure = Row { key: with_version(erased(&rows.hash("d")), 2), value: Some(vec![]) };
+        let versions = [put("a", 1, true, None), put("a", 2, true, None), put("b", 1, true, None)];
+        let gone = [put("b", 2, false, None), put("c", 1, true, Some(1)), put("d", 1, true, None)];
+        rows.index.merge(versions.into_iter().chain(gone).chain([(2, erasure)]), 3);
+        let now = 2_000_000;
+        let state = |key| rows.key_state(&View::durable(&rows.index), key, now).unwrap();
+        let expected = ["a", "b", "c", "d"].map(|key| (key.to_owned(), state(key)));
+        assert_eq!(expected[3].1, KeyState::Erased(2));
+        let read = |max| rows.key_states(&[VERSIONS][..]..&[VERSIONS + 1][..], max, now).unwrap();
+        assert_eq!(read(6), expected);
+        assert_eq!(read(3), expected[..2]);
+    }
+}
