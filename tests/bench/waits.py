@@ -45,7 +45,7 @@ NODE = """
     https = { listen = "0.0.0.0:8443", cert = "cert.pem", key = "key.pem", tunnel = true, rate = 1000000 }
     route = [
         { api = "web", to = "http://127.0.0.1:8080", public = ["*"] },
-        { api = "shop", to = "nats:shop", public = ["shop.example"], calls = ["stock"], reads = ["/stream/*"], streams = ["/stream/*"] },
+        { api = "shop", to = "nats:shop", public = ["shop.example"], calls = ["stock"], reads = ["/stream/*", "/paced/*"], streams = ["/stream/*", "/paced/*"] },
         { api = "stock", to = "nats:stock" },
     ]
 """

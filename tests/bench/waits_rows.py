@@ -148,6 +148,11 @@ FEATURES = [
         calls("shop", "echo", "$OLD", "cmtp Python Node.js HTTPS"), curl("$UPSTREAM/echo", "$OLD"), BYTES,
     ),
     Feature("NATS stream", "chunks", both(10, 1000), ITEMS, calls("shop", "stream/$N", only="cmtp HTTPS"), curl("$UPSTREAM/events/$N")),
+    # The service waits for an answer to each chunk, which the HTTP upstream does not.
+    Feature(
+        "NATS stream with flow control", "chunks", {NEAR: (10, 1000)}, ITEMS,
+        calls("shop", "paced/$N", only="cmtp HTTPS"), {"nats-py": "python paced.py nats://127.0.0.1:4222 shop.paced.$N"},
+    ),
     Feature("Inner calls", "calls", both(2, 100), ITEMS, calls("shop", "order/$N", "/dev/null", "cmtp HTTPS")),
     Feature(
         "Put", "B", both(256, MB), has(b""),

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from functools import partial
 
 import nats
 
@@ -13,9 +14,10 @@ async def serve() -> None:
         await client.publish(request.reply, request.data)
 
     async def stream(request):
-        count = request.subject.split(".")[-1]
+        *_, kind, count = request.subject.split(".")
+        send = partial(client.request, timeout=10) if kind == "paced" else client.publish
         for number in range(int(count)):
-            await client.request(request.reply, f"item {number}\n".encode(), 10)
+            await send(request.reply, f"item {number}\n".encode())
         await client.publish(request.reply, b"", headers={"cmtp-chunks": count})
 
     async def order(request):
@@ -23,7 +25,8 @@ async def serve() -> None:
         replies = [await client.request(subject, b"item\n", 10) for _ in range(int(request.subject.split(".")[-1]))]
         await client.publish(request.reply, b"".join(it.data for it in replies))
 
-    for subject, handler in {"shop.echo": echo, "stock.reserve": echo, "shop.stream.*": stream, "shop.order.*": order}.items():
+    handlers = {"shop.echo": echo, "stock.reserve": echo, "shop.stream.*": stream, "shop.paced.*": stream, "shop.order.*": order}
+    for subject, handler in handlers.items():
         await client.subscribe(subject, "q", handler)
     await asyncio.Event().wait()
 
