@@ -7,22 +7,25 @@
 //! in the order in which the writer receives it.
 //!
 //! Waking the writer for each entry, and an exchange for each result, costs more than the entries
-//! themselves. Both directions are therefore batched.
+//! themselves. Both directions are therefore batched by a task. A single caller passes neither task:
+//! it wakes the writer, and the writer wakes it. It never writes to the disk itself, because a
+//! stalled disk would then freeze all connections of its thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 
 use cmtp_codec::journal::Commit;
 use cmtp_spec::{EntryType, JournalMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use crate::clock::now;
 use crate::journal::JournalError;
 use crate::journal::messages::{
-    Completion, CompletionSender, JournalBatch, KeyChange, MoveRequest, PendingRecord, Submission,
-    Watermark, WriterCommand,
+    Completion, JournalBatch, KeyChange, MoveRequest, PendingRecord, Submission, Watermark,
+    WriterCommand,
 };
 use crate::journal::signer::CommitSigner;
 use crate::test_hooks;
@@ -43,6 +46,10 @@ pub(crate) struct SigningLease {
 pub(crate) struct Batcher {
     queue: Mutex<SubmissionQueue>,
     submitted: Notify,
+    /// The way to the task that delivers results.
+    completions: UnboundedSender<Vec<Completion>>,
+    /// Whether the last commit had one entry, and nothing was submitted since.
+    is_quiet: AtomicBool,
 }
 
 struct SubmissionQueue {
@@ -54,7 +61,6 @@ struct SubmissionQueue {
     watermark: Watermark,
     /// `None` once the journal is closed.
     writer: Option<Sender<JournalBatch>>,
-    completions: CompletionSender,
 }
 
 /// Lets segments join a commit that is being prepared, until it is submitted or this is dropped.
@@ -71,7 +77,11 @@ impl Batcher {
         batcher
     }
 
-    fn new(writer: Sender<JournalBatch>, completions: CompletionSender, last_time: u64) -> Self {
+    fn new(
+        writer: Sender<JournalBatch>,
+        completions: UnboundedSender<Vec<Completion>>,
+        last_time: u64,
+    ) -> Self {
         let pending = Vec::new();
         let writer = Some(writer);
         let time = last_time;
@@ -82,9 +92,13 @@ impl Batcher {
             time,
             watermark: Watermark::default(),
             writer,
-            completions,
         };
-        Self { queue: Mutex::new(queue), submitted: Notify::new() }
+        Self {
+            queue: Mutex::new(queue),
+            submitted: Notify::new(),
+            completions,
+            is_quiet: AtomicBool::new(false),
+        }
     }
 
     /// Queues a submission. Fails once the journal is closed.
@@ -98,8 +112,10 @@ impl Batcher {
         let is_segment = submission.entry.entry_type == EntryType::SEGMENT;
         queue.pending.push(submission);
         let pending = queue.pending.len();
-        if pending >= limit {
-            // Let the writer start on these while more arrive.
+        // One event becomes a segment for each of its subscribers, so segments always wait for each other.
+        let is_alone = pending == 1 && self.is_quiet.swap(false, Ordering::Relaxed) && !is_segment;
+        if is_alone || pending >= limit {
+            // Let the writer start on these, even if more arrive.
             queue.flush(None);
         } else if (queue.holds_segments && !is_segment) || (!queue.holds_segments && pending == 1) {
             self.submitted.notify_one();
@@ -120,6 +136,21 @@ impl Batcher {
         queue.holds_segments = false;
         // The submitter has already batched them, so don't wait for more.
         if queue.flush(None) { Ok(()) } else { Err(JournalError::Failed) }
+    }
+
+    /// Sends the results of one commit to their submitters.
+    pub(crate) fn complete(&self, results: Vec<Completion>) {
+        if results.is_empty() {
+            return;
+        }
+        self.is_quiet.store(results.len() == 1, Ordering::Relaxed);
+        if results.iter().filter(|it| !it.is_atomic).count() > 1 {
+            // The receiver is gone if the runtime has shut down.
+            let _gone = self.completions.send(results);
+        } else {
+            // The submitter of atomic entries waits for its first result, and so wakes only once.
+            results.into_iter().rev().for_each(Completion::send);
+        }
     }
 
     /// Flushes the queue whenever it has submissions, until the journal is closed.
@@ -207,10 +238,9 @@ impl SubmissionQueue {
             self.lease = None;
             self.watermark.epoch += 1;
         }
-        let completions = self.completions.clone();
         let time = self.time;
         let watermark = self.watermark;
-        let batch = JournalBatch { signed, submissions, completions, command, time, watermark };
+        let batch = JournalBatch { signed, submissions, command, time, watermark };
         if writer.send(batch).is_err() {
             self.writer = None;
             return false;
@@ -243,7 +273,11 @@ fn sign(
     let completions = replies.into_iter().zip(receipts);
     Some((
         commit,
-        completions.map(|(reply, receipt)| Completion { reply, result: Ok((receipt, None)) }),
+        completions.map(|(reply, receipt)| Completion {
+            reply,
+            result: Ok((receipt, None)),
+            is_atomic: false,
+        }),
     ))
 }
 
@@ -320,31 +354,67 @@ mod tests {
         Some(SigningLease { signer, until, epoch })
     }
 
+    /// Returns an exchange of mode `async`, and the receiver of its result.
+    fn exchange() -> (Submission, oneshot::Receiver<SubmitResult>) {
+        let note = Draft::note(EntryType::EXCHANGE, b"content").unwrap();
+        let draft = Draft { mode: JournalMode::ASYNC, is_urgent: false, ..note };
+        crate::journal::submission(draft, false)
+    }
+
     /// Submits one exchange and flushes. Returns the submitter's result so far, and the batch for
     /// the writer.
     fn submit_and_flush(
         BatcherFixture { batcher, batches }: &BatcherFixture,
         submission: impl FnOnce(Submission) -> Submission,
     ) -> (Option<SubmitResult>, JournalBatch) {
-        let (reply, results) = oneshot::channel();
-        let note = Draft::note(EntryType::EXCHANGE, b"content").unwrap();
-        let (mode, entry, hidden) = (JournalMode::ASYNC, note.entry(), note.hidden);
-        let usual = Submission {
-            mode,
-            is_urgent: false,
-            entry,
-            sealed_by: None,
-            begin: None,
-            hidden,
-            not_before: 0,
-            needs_index: false,
-            is_atomic: false,
-            rows: Vec::new(),
-            reply,
-        };
+        let (usual, results) = exchange();
         batcher.submit(submission(usual)).unwrap();
         batcher.queue.lock().flush(None);
         (results.now_or_never().map(Result::unwrap), batches.try_recv().unwrap())
+    }
+
+    /// Completes a commit whose entries are atomic or not. Returns how many results passed no task.
+    fn complete(batcher: &Batcher, atomic: &[bool]) -> usize {
+        let mut results = Vec::new();
+        let mut receivers = Vec::new();
+        for &is_atomic in atomic {
+            let (reply, receiver) = oneshot::channel();
+            results.push(Completion { reply, result: Err(JournalError::Full), is_atomic });
+            receivers.push(receiver);
+        }
+        batcher.complete(results);
+        receivers.into_iter().filter_map(|mut it| it.try_recv().ok()).count()
+    }
+
+    #[test]
+    fn only_the_results_of_many_submitters_pass_a_task() {
+        let batcher = fixture().batcher;
+        assert_eq!(complete(&batcher, &[false]), 1);
+        assert_eq!(complete(&batcher, &[true; 64]), 64);
+        assert_eq!(complete(&batcher, &[false, true]), 2);
+        assert_eq!(complete(&batcher, &[false, false]), 0);
+    }
+
+    #[test]
+    fn only_a_single_caller_skips_the_wait_for_others() {
+        // The entries of the last commit, the type of five more, and the sizes of their batches.
+        let table: [(usize, EntryType, &[usize]); 3] = [
+            (1, EntryType::EXCHANGE, &[1, 4]),
+            (2, EntryType::EXCHANGE, &[5]),
+            (1, EntryType::SEGMENT, &[5]),
+        ];
+        for (last, entry_type, expected) in table {
+            let BatcherFixture { batcher, batches } = fixture();
+            complete(&batcher, &vec![false; last]);
+            for _ in 0..5 {
+                let (mut submission, _result) = exchange();
+                submission.entry.entry_type = entry_type;
+                batcher.submit(submission).unwrap();
+            }
+            batcher.queue.lock().flush(None);
+            let sizes: Vec<_> = batches.try_iter().map(|it| it.submissions.len()).collect();
+            assert_eq!(sizes, expected);
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Groups of batches that become one commit, and the delivery of its results.
+//! Groups of batches that become one commit.
 
 use std::sync::mpsc::Receiver;
 
@@ -9,7 +9,7 @@ use cmtp_spec::JournalMode;
 use crate::index::Row;
 use crate::journal::JournalError;
 use crate::journal::messages::{
-    Completion, CompletionSender, JournalBatch, PendingRecord, Submission, Watermark, WriterCommand,
+    Completion, JournalBatch, PendingRecord, Submission, Watermark, WriterCommand,
 };
 
 /// The batches that were waiting at one moment, sorted by how they must be committed.
@@ -29,7 +29,7 @@ pub(super) struct Group {
 
 /// Submissions for one commit, by batch.
 #[derive(Default)]
-pub(super) struct Submissions(Vec<(CompletionSender, Vec<Submission>)>);
+pub(super) struct Submissions(Vec<Vec<Submission>>);
 
 /// The content of a commit.
 pub(super) struct Records {
@@ -58,9 +58,9 @@ impl Group {
             let (urgent, durable): (Vec<_>, Vec<_>) =
                 synced.into_iter().partition(|it| it.is_urgent);
             entries += unsynced.len() + durable.len();
-            group.unsynced.push(&batch.completions, unsynced);
-            group.durable.push(&batch.completions, durable);
-            group.urgent.push(&batch.completions, urgent);
+            group.unsynced.push(unsynced);
+            group.durable.push(durable);
+            group.urgent.push(urgent);
             // Later submissions are sealed with the new key.
             let is_last = matches!(batch.command, Some(WriterCommand::ChangeKeys(_)));
             group.commands.extend(batch.command);
@@ -72,9 +72,9 @@ impl Group {
 }
 
 impl Submissions {
-    fn push(&mut self, completions: &CompletionSender, submissions: Vec<Submission>) {
+    fn push(&mut self, submissions: Vec<Submission>) {
         if !submissions.is_empty() {
-            self.0.push((completions.clone(), submissions));
+            self.0.push(submissions);
         }
     }
 
@@ -88,8 +88,8 @@ impl Submissions {
         self
     }
 
-    /// Passes the submissions to `commit`, and sends each batch its results. `commit` returns the
-    /// index of the first entry and all receipts.
+    /// Passes the submissions to `commit`, and returns their results. `commit` returns the index of
+    /// the first entry and all receipts.
     ///
     /// [NKY-5] A commit's R0 and the seals under it use the same key, so submissions that were not
     /// sealed with `key` are rejected.
@@ -97,49 +97,42 @@ impl Submissions {
         self,
         key: PublicKey,
         commit: impl FnOnce(Records) -> Result<(u64, Vec<Receipt>), JournalError>,
-    ) {
-        let mut records = Vec::new();
-        let mut waiting = Vec::new();
+    ) -> Vec<Completion> {
+        let count = self.0.iter().map(Vec::len).sum();
+        let mut completions = Vec::with_capacity(count);
+        let mut records = Vec::with_capacity(count);
+        let mut waiting = Vec::with_capacity(count);
         let mut changes = Vec::new();
         let is_outdated = |it: &Submission| it.sealed_by.is_some_and(|sealed_by| sealed_by != key);
-        for (completions, submissions) in self.0 {
-            let mut replies = Vec::with_capacity(submissions.len());
-            let mut outdated = Vec::new();
-            let is_torn = submissions.iter().any(|it| it.is_atomic && is_outdated(it));
-            for submission in submissions {
-                if is_outdated(&submission) || is_torn && submission.is_atomic {
-                    let reply = submission.reply;
-                    outdated.push(Completion { reply, result: Err(JournalError::OtherKey) });
+        for batch in self.0 {
+            let is_torn = batch.iter().any(|it| it.is_atomic && is_outdated(it));
+            for submission in batch {
+                let is_rejected = is_outdated(&submission) || is_torn && submission.is_atomic;
+                let Submission { entry, begin, hidden, reply, rows, is_atomic, .. } = submission;
+                if is_rejected {
+                    let result = Err(JournalError::OtherKey);
+                    completions.push(Completion { reply, result, is_atomic });
                     continue;
                 }
-                let Submission { entry, begin, hidden, reply, rows, .. } = submission;
                 changes.extend(rows.into_iter().map(|row| (records.len() as u64, row)));
                 records.push(PendingRecord { entry, begin, hidden });
-                replies.push(reply);
+                waiting.push((reply, is_atomic));
             }
-            if !outdated.is_empty() {
-                // The receiver is gone if the runtime has shut down.
-                let _gone = completions.send(outdated);
-            }
-            waiting.push((completions, replies));
         }
         if records.is_empty() {
-            return;
+            return completions;
         }
         let mut results = commit(Records { records, rows: changes }).map(|(first, receipts)| {
             (first..).zip(receipts).map(|(index, receipt)| (receipt, Some(index)))
         });
-        for (completions, replies) in waiting {
-            let batch_results = replies.into_iter().map(|reply| {
-                let result = match &mut results {
-                    Ok(recorded) => recorded.next().ok_or(JournalError::Failed),
-                    Err(error) => Err(*error),
-                };
-                Completion { reply, result }
-            });
-            // The receiver is gone if the runtime has shut down.
-            let _gone = completions.send(batch_results.collect());
+        for (reply, is_atomic) in waiting {
+            let result = match &mut results {
+                Ok(recorded) => recorded.next().ok_or(JournalError::Failed),
+                Err(error) => Err(*error),
+            };
+            completions.push(Completion { reply, result, is_atomic });
         }
+        completions
     }
 }
 

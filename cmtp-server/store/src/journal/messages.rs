@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cmtp_codec::journal::{Commit, Hidden};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::JournalMode;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use crate::index::Row;
@@ -47,8 +46,6 @@ pub(crate) struct JournalBatch {
     /// A commit that the batcher has already signed. It is written first.
     pub(crate) signed: Option<Commit>,
     pub(crate) submissions: Vec<Submission>,
-    /// The channel for the results of `submissions`.
-    pub(crate) completions: CompletionSender,
     pub(crate) command: Option<WriterCommand>,
     /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
     pub(crate) time: u64,
@@ -100,6 +97,8 @@ pub(crate) struct MoveRequest {
 pub(crate) struct Completion {
     pub(crate) reply: oneshot::Sender<SubmitResult>,
     pub(crate) result: SubmitResult,
+    /// Whether its submitter waits for further results of the same commit.
+    pub(crate) is_atomic: bool,
 }
 
 impl Completion {
@@ -108,9 +107,6 @@ impl Completion {
         let _gone = self.reply.send(self.result);
     }
 }
-
-/// The channel for the results of a batch.
-pub(crate) type CompletionSender = UnboundedSender<Vec<Completion>>;
 
 /// Upper bound on the bytes that a one-entry commit needs besides its entry, keys and content.
 const COMMIT_OVERHEAD: usize = 256;

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use crate::clock::{micros, now};
 use crate::cluster::{CLOCK_SKEW_MAX, Epoch, ProposeError};
 use crate::journal::JournalError;
+use crate::journal::batcher::Batcher;
 use crate::journal::condition::Condition;
 use crate::journal::group::Group;
 use crate::journal::messages::{JournalBatch, KeyChange, PendingRecord, WriterCommand};
@@ -27,6 +28,7 @@ use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys};
 /// State of the proposer thread.
 pub(super) struct Proposer {
     replica: Arc<ReplicaJournal>,
+    batcher: Arc<Batcher>,
     epoch: Epoch,
     merge_delay: u16,
     /// Bytes that must stay free on a majority of disks, for urgent entries.
@@ -46,12 +48,13 @@ pub struct Proposed {
 impl Proposer {
     pub(super) fn new(
         replica: Arc<ReplicaJournal>,
+        batcher: Arc<Batcher>,
         epoch: Epoch,
         merge_delay: u16,
         room: u64,
     ) -> Self {
         let (condition, runtime) = (Arc::default(), Handle::current());
-        Self { replica, epoch, merge_delay, room, condition, runtime }
+        Self { replica, batcher, epoch, merge_delay, room, condition, runtime }
     }
 
     pub(super) fn condition(&self) -> Arc<Condition> {
@@ -76,12 +79,14 @@ impl Proposer {
 
     fn commit_group(&self, Group { unsynced, durable, urgent, commands, time, .. }: Group) {
         let keys = self.replica.journal().signing();
+        let key = keys.layer_key().public();
         // [CLU-8] Mode `async` is served as `wal`.
-        unsynced.then(durable).commit(keys.layer_key().public(), |it| {
+        let results = unsynced.then(durable).commit(key, |it| {
             self.check_room(it.records.iter().map(|record| record.hidden.size() as u64).sum())?;
             self.commit(it.records, time, &keys, &[])
         });
-        urgent.commit(keys.layer_key().public(), |it| self.commit(it.records, time, &keys, &[]));
+        self.batcher.complete(results);
+        self.batcher.complete(urgent.commit(key, |it| self.commit(it.records, time, &keys, &[])));
         for command in commands {
             match command {
                 WriterCommand::Move(request) => self.replica.request_move(request),

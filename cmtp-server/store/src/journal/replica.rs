@@ -70,7 +70,8 @@ impl ReplicaJournal {
         let (sender, batches) = mpsc::channel();
         let own = &*self.journal;
         let batcher = Batcher::start(sender, own.last_time());
-        let proposer = Proposer::new(Arc::clone(self), epoch.clone(), merge_delay, room);
+        let proposer =
+            Proposer::new(Arc::clone(self), Arc::clone(&batcher), epoch.clone(), merge_delay, room);
         let condition = proposer.condition();
         Journal {
             batcher,

@@ -194,13 +194,14 @@ impl Writer {
         let _running = self.mover.send(MoverTask::Notify(moved));
     }
 
-    /// Commits the submissions of one mode, and sends each batch its results.
+    /// Commits the submissions of one mode, and sends their results.
     fn commit(&mut self, mode: JournalMode, submissions: Submissions, is_urgent: bool) {
         let key = self.committer.signer.keys.layer_key().public();
-        submissions.commit(key, |Records { records, rows }| {
+        let results = submissions.commit(key, |Records { records, rows }| {
             self.commit_notes()?;
             self.try_commit(mode, records, rows, is_urgent)
         });
+        self.batcher.complete(results);
     }
 
     /// Signs and writes one commit. Each row in `changes` is paired with its record's position in
