@@ -348,6 +348,11 @@ impl Follower {
 
     /// Like [`Self::entries`], but does not block the calling thread.
     pub async fn read(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
+        let left = usize::try_from(self.durable().saturating_sub(from)).unwrap_or(usize::MAX);
+        // A follower that keeps up wakes no other thread.
+        if let Some(entries) = self.store.recent_entries(from, left.min(max)) {
+            return Ok(entries);
+        }
         let follower = self.clone();
         let read = tokio::task::spawn_blocking(move || follower.entries(from, max));
         read.await.map_err(io::Error::other)?

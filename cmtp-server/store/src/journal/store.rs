@@ -192,8 +192,7 @@ impl JournalStore {
     /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
     /// empty if there are none yet. It ends before a pruned entry.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
-        let is_complete = from >= self.base.read().index;
-        if is_complete && let Some(entries) = self.recent.lock().get(from, max) {
+        if let Some(entries) = self.recent_entries(from, max) {
             return Ok(entries);
         }
         let mut entries = Vec::new();
@@ -218,6 +217,12 @@ impl JournalStore {
             entries.extend(commit.pieces.iter().skip(skip).map(|piece| piece.entry.to_bytes()));
         }
         Ok(entries)
+    }
+
+    /// Like [`Self::entries`], but returns `None` unless entry `from` is in memory.
+    pub(crate) fn recent_entries(&self, from: u64, max: usize) -> Option<Vec<EntryBytes>> {
+        let is_complete = from >= self.base.read().index;
+        is_complete.then(|| self.recent.lock().get(from, max)).flatten()
     }
 
     /// Returns the first entry index of each file, starting with the file that holds entry `from`.

@@ -15,6 +15,7 @@ use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_journal::files;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
+use futures::FutureExt;
 
 use super::committer::{CommitError, Committer};
 use super::messages::PendingRecord;
@@ -571,6 +572,8 @@ async fn a_follower_sees_every_durable_entry_once() {
     assert_eq!(live.len() as u64, count);
     assert_eq!(follower.entries(7, 3).unwrap(), live[7..10]);
     assert_eq!(follower.entries(count, 3).unwrap(), Vec::<EntryBytes>::new());
+    // The newest entries need no other thread.
+    assert_eq!(follower.read(7, 3).now_or_never().unwrap().unwrap(), live[7..10]);
     journal.close();
     assert_eq!(follower.beyond(count).await, None);
     drop(journal);
