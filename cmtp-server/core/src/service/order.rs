@@ -4,6 +4,8 @@
 //! together as a batch. Their requests then seal the responses, and the journal commits all of them
 //! or none. The next batch is decided only after that, so no response, not even an error, depends
 //! on state that is not durable.
+//!
+//! A write that finds the sequencer idle starts it on its own runtime, and so wakes no other thread.
 
 mod batch;
 mod decode;
@@ -18,8 +20,8 @@ use cmtp_server_store::clock;
 use cmtp_server_store::index::{Index, Row};
 use cmtp_server_store::journal::{Draft, Journal, JournalError, Recorded};
 use cmtp_server_store::refusal::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::service::Reply;
@@ -103,7 +105,20 @@ pub(crate) struct BatchSlot {
 /// The sequencer, which decides writes one at a time.
 pub struct Order {
     queue: mpsc::UnboundedSender<QueuedWrite>,
-    _task: AbortOnDropHandle<()>,
+    /// Empty while a task runs it. A task that is dropped never returns it, because its commit may
+    /// still become durable.
+    idle: Arc<Mutex<Option<Sequencer>>>,
+    _clock: AbortOnDropHandle<()>,
+}
+
+struct Sequencer {
+    queue: mpsc::UnboundedReceiver<QueuedWrite>,
+    index: Arc<Index>,
+    journal: Weak<Journal>,
+    setbacks: Arc<Setbacks>,
+    /// The latest time that was read from the clock or given to a write.
+    latest: u64,
+    stored_at: Instant,
 }
 
 /// Rejects a request that would no longer be admitted at the given time.
@@ -122,9 +137,15 @@ impl Order {
     /// Starts the sequencer, which also keeps `setbacks` up to date.
     pub fn new(index: Arc<Index>, journal: &Arc<Journal>, setbacks: Arc<Setbacks>) -> Self {
         setbacks.load(&index);
-        let (queue, receiver) = mpsc::unbounded_channel();
-        let task = tokio::spawn(decide(receiver, index, Arc::downgrade(journal), setbacks));
-        Self { queue, _task: AbortOnDropHandle::new(task) }
+        // The clock may have been set back while the node was down.
+        setbacks.record(index.next());
+        let (sender, queue) = mpsc::unbounded_channel();
+        let journal = Arc::downgrade(journal);
+        let stored_at = Instant::now();
+        let sequencer = Sequencer { queue, index, journal, setbacks, latest: 0, stored_at };
+        let idle = Arc::new(Mutex::new(Some(sequencer)));
+        let clock = tokio::spawn(watch_clock(Arc::clone(&idle)));
+        Self { queue: sender, idle, _clock: AbortOnDropHandle::new(clock) }
     }
 
     /// Queues a write with a body of `size` bytes, whose last layer is dated `time`.
@@ -141,6 +162,9 @@ impl Order {
         let (decided, deciding) = oneshot::channel();
         // If the sequencer has stopped, this drops `decided` and the future returns an error.
         drop(self.queue.send(QueuedWrite { command, recheck, size, time, decided }));
+        if let Some(sequencer) = self.idle.lock().take() {
+            tokio::spawn(sequencer.run(Arc::clone(&self.idle)));
+        }
         async { deciding.await.unwrap_or(Err(Undecided::JournalClosed)) }
     }
 }
@@ -164,37 +188,53 @@ impl Drop for BatchSlot {
     }
 }
 
-/// Decides queued writes batch by batch, until all senders are dropped.
-async fn decide(
-    mut queue: mpsc::UnboundedReceiver<QueuedWrite>,
-    index: Arc<Index>,
-    journal: Weak<Journal>,
-    setbacks: Arc<Setbacks>,
-) {
-    // The clock may have been set back while the node was down.
-    setbacks.record(index.next());
-    let mut latest = 0;
-    let mut stored_at = Instant::now();
+/// Runs an idle sequencer now and then, so that it checks the clock.
+async fn watch_clock(idle: Arc<Mutex<Option<Sequencer>>>) {
     loop {
-        let next = timeout(CLOCK_CHECK_INTERVAL, queue.recv()).await;
+        let sequencer = idle.lock().take();
+        if let Some(sequencer) = sequencer {
+            sequencer.run(Arc::clone(&idle)).await;
+        }
+        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
+    }
+}
+
+impl Sequencer {
+    /// Decides queued writes batch by batch, and then returns to `idle`.
+    async fn run(mut self, idle: Arc<Mutex<Option<Self>>>) {
+        loop {
+            self.check_clock();
+            let first = {
+                // Under the lock, so that a later write finds the sequencer idle.
+                let mut idle = idle.lock();
+                let Ok(first) = self.queue.try_recv() else {
+                    *idle = Some(self);
+                    return;
+                };
+                first
+            };
+            // Let all tasks that are ready queue their writes first, so that they join this batch.
+            tokio::task::yield_now().await;
+            let Some(journal) = self.journal.upgrade() else { return };
+            self.decide_batch(first, &journal).await;
+        }
+    }
+
+    fn check_clock(&mut self) {
         // No batch is in flight, so the index has every write that was dated by the earlier time.
         let now = clock::now();
-        if now < std::mem::replace(&mut latest, now) {
-            setbacks.record(index.next());
+        if now < std::mem::replace(&mut self.latest, now) {
+            self.setbacks.record(self.index.next());
         }
-        if stored_at.elapsed() >= CLOCK_CHECK_INTERVAL {
-            let last = journal.upgrade().map_or(0, |journal| journal.last_time());
-            setbacks.store(&index, clock::is_in_future(last));
-            stored_at = Instant::now();
+        if self.stored_at.elapsed() >= CLOCK_CHECK_INTERVAL {
+            let last = self.journal.upgrade().map_or(0, |journal| journal.last_time());
+            self.setbacks.store(&self.index, clock::is_in_future(last));
+            self.stored_at = Instant::now();
         }
-        let first = match next {
-            Ok(Some(first)) => first,
-            Ok(None) => return,
-            Err(_idle) => continue,
-        };
-        // Let all tasks that are ready queue their writes first, so that they join this batch.
-        tokio::task::yield_now().await;
-        let Some(journal) = journal.upgrade() else { return };
+    }
+
+    /// Decides `first` and the writes queued after it, and journals them together.
+    async fn decide_batch(&mut self, first: QueuedWrite, journal: &Journal) {
         let _hold = journal.hold_segments();
         let mut batch = CommitBatch::default();
         let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
@@ -203,8 +243,8 @@ async fn decide(
             // [STT-4] Reads use the same clock. [PRC-7] Within one message, time does not go back.
             let now = clock::now();
             let time = now.max(requested);
-            latest = latest.max(time);
-            let view = View::new(&index, batch.changes());
+            self.latest = self.latest.max(time);
+            let view = View::new(&self.index, batch.changes());
             // [STT-3] Authorization may have lapsed while the write was queued.
             let decision = recheck(now).and_then(|()| command.decide(&view, time));
             let (reply, rows) = match decision {
@@ -225,10 +265,10 @@ async fn decide(
             let has_capacity = batch.len() < MAX_BATCH_WRITES
                 && bytes < MAX_BATCH_BYTES
                 && batch.changes().len() < MAX_BATCH_ROWS;
-            next = if has_capacity { queue.try_recv().ok() } else { None };
+            next = if has_capacity { self.queue.try_recv().ok() } else { None };
         }
         // [STT-1] The next batch is decided on durable state.
-        batch.journal(&journal).await;
+        batch.journal(journal).await;
         stale.into_iter().for_each(|it| drop(it.send(Err(Undecided::Stale))));
     }
 }
@@ -307,5 +347,27 @@ mod tests {
         assert_eq!(rejected.reply.err(), Some(revoked()));
         rejected.place.record(note()).await.unwrap();
         assert_eq!(count(), Some(1));
+    }
+
+    #[test]
+    fn a_write_needs_no_runtime_but_its_own() {
+        let runtime =
+            || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        // This runtime never runs its tasks.
+        let main = runtime();
+        let entered = main.enter();
+        let (index, journal) = open(folder.path());
+        let order = Order::new(index, &journal, Arc::default());
+        drop(entered);
+        for entry in 0..3 {
+            let write = async {
+                let decided = order.decide(Box::new(Count), Box::new(|_| Ok(())), 0, 0).await;
+                let note = Draft::note(EntryType::OUTCOME, b"done").unwrap();
+                decided.unwrap().place.record(note).await.unwrap().index
+            };
+            let timed = async { tokio::time::timeout(Duration::from_secs(60), write).await };
+            assert_eq!(runtime().block_on(timed), Ok(entry));
+        }
     }
 }
