@@ -27,6 +27,7 @@ pub mod pool;
 pub mod proxy;
 pub mod quota;
 pub mod refusal;
+pub mod setbacks;
 pub mod settings;
 pub mod share;
 pub mod task_creators;

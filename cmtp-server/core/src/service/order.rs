@@ -9,7 +9,6 @@
 
 mod batch;
 mod decode;
-mod setbacks;
 mod view;
 
 use std::sync::{Arc, Weak};
@@ -20,6 +19,7 @@ use cmtp_server_store::clock;
 use cmtp_server_store::index::{Index, Row};
 use cmtp_server_store::journal::{Draft, Journal, JournalError, Recorded};
 use cmtp_server_store::refusal::Refusal;
+use cmtp_server_store::setbacks::Setbacks;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
@@ -29,7 +29,6 @@ use crate::service::order::batch::{CommitBatch, SlotMessage};
 pub use crate::service::order::decode::key;
 pub use crate::service::order::decode::successful_write;
 pub use crate::service::order::decode::written_target;
-pub use crate::service::order::setbacks::Setbacks;
 pub use crate::service::order::view::View;
 pub use crate::service::order::view::prefix_end;
 pub use crate::service::order::view::unreadable;

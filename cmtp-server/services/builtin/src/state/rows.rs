@@ -7,11 +7,12 @@ use aws_lc_rs::hmac;
 use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Layer};
 use cmtp_server_core::service::fields::number;
-use cmtp_server_core::service::order::{Setbacks, View, prefix_end, unreadable};
+use cmtp_server_core::service::order::{View, prefix_end, unreadable};
 use cmtp_server_store::clock::Micros;
 use cmtp_server_store::index::{Index, Row};
 use cmtp_server_store::node_keys::{NodeKeys, keyed_hash};
 use cmtp_server_store::refusal::Refusal;
+use cmtp_server_store::setbacks::Setbacks;
 
 use crate::floors::Floors;
 use crate::state::version::{TTL, VersionInfo};

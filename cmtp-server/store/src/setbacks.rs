@@ -6,9 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cmtp_server_store::clock::micros;
-use cmtp_server_store::index::{Index, Row};
 use parking_lot::Mutex;
+
+use crate::clock::micros;
+use crate::index::{Index, Row};
 
 /// The node's starts, and each moment at which it found its clock set back.
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ struct Setback {
 
 impl Setbacks {
     /// Reads the ages that an earlier run has stored. Without them, all ages start at zero.
-    pub(super) fn load(&self, index: &Index) {
+    pub fn load(&self, index: &Index) {
         let Ok(Some(row)) = index.get(AGES) else { return };
         let numbers: Vec<_> =
             row.value.as_chunks().0.iter().map(|it| u64::from_be_bytes(*it)).collect();
@@ -43,7 +44,7 @@ impl Setbacks {
 
     /// [STT-4] Stores the ages if a value may depend on them. `is_postdated` is whether the journal's
     /// time is in the future.
-    pub(super) fn store(&self, index: &Index, is_postdated: bool) {
+    pub fn store(&self, index: &Index, is_postdated: bool) {
         if !self.has_ended_ttl.swap(false, Ordering::Relaxed) && !is_postdated {
             return;
         }
@@ -54,7 +55,7 @@ impl Setbacks {
     }
 
     /// Records that the first `entries` entries exist by now.
-    pub(super) fn record(&self, entries: u64) {
+    pub fn record(&self, entries: u64) {
         let mut all = self.all.lock();
         if all.last().is_none_or(|last| last.entries < entries) {
             all.push(Setback { entries, earlier: Duration::ZERO, at: Instant::now() });
