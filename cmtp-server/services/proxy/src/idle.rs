@@ -199,7 +199,7 @@ mod tests {
                 let (socket, server) = tokio::io::duplex(1);
                 let (sender, task) = handshake(TokioIo::new(socket)).await.unwrap();
                 sockets.push((task, server));
-                let sender = Sender::Http1 { sender, tasks: None };
+                let sender = Sender::Http1 { sender, guard: None };
                 pool.put(IdleConnection {
                     sender,
                     since: Instant::now(),

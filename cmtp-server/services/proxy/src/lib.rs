@@ -36,6 +36,7 @@ mod server;
 mod services;
 mod signature;
 mod socket;
+mod task;
 mod tickets;
 mod tls;
 mod upload;

@@ -23,11 +23,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
-use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::TaskTracker;
 
 use crate::duplex::RequestBody;
 use crate::socket::{self, Endpoint, ReadAfterReset};
+use crate::task::{self, OneTask, TaskGuard};
 use crate::tls::{self, ResumingConnector};
 use crate::upload::BodyEnd;
 
@@ -36,30 +35,8 @@ pub(super) type HttpRequest = Request<RequestBody>;
 /// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
 /// a slow reader or a server's stream limit cannot delay other callers.
 pub(super) enum Sender {
-    Http1 { sender: http1::SendRequest<RequestBody>, tasks: Option<TaskGuard> },
-    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, tasks: Option<TaskGuard> },
-}
-
-/// The tasks of a connection. With a streamed body, they end with its sender, even if the service has
-/// stopped reading (DUP-8).
-#[derive(Clone)]
-struct Tasks(Option<(CancellationToken, TaskTracker)>);
-
-/// Ends the [`Tasks`] when it is dropped.
-pub(super) struct TaskGuard {
-    _cancel: DropGuard,
-    tracker: TaskTracker,
-}
-
-impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        match &self.0 {
-            Some((token, tracker)) => {
-                drop(tracker.spawn(token.clone().run_until_cancelled_owned(task)))
-            }
-            None => drop(tokio::spawn(task)),
-        }
-    }
+    Http1 { sender: http1::SendRequest<RequestBody>, guard: Option<TaskGuard> },
+    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, guard: Option<TaskGuard> },
 }
 
 impl Sender {
@@ -96,11 +73,10 @@ impl Sender {
 
     /// Waits until the connection of a streamed body has written the bytes that it has taken.
     pub(super) async fn close(mut self) {
-        let (Self::Http1 { tasks, .. } | Self::Http2 { tasks, .. }) = &mut self;
-        let Some(tasks) = tasks.take() else { return };
+        let (Self::Http1 { guard, .. } | Self::Http2 { guard, .. }) = &mut self;
+        let Some(guard) = guard.take() else { return };
         drop(self);
-        tasks.tracker.close();
-        tasks.tracker.wait().await;
+        guard.wait().await;
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -318,9 +294,6 @@ async fn handshake(
     is_streamed: bool,
 ) -> io::Result<Sender> {
     let stream = TokioIo::new(stream);
-    let tasks = Tasks(is_streamed.then(Default::default));
-    let guard =
-        tasks.0.clone().map(|(token, tracker)| TaskGuard { _cancel: token.drop_guard(), tracker });
     if version != Version::HTTP_2 {
         let mut builder = http1::Builder::new();
         builder.max_headers(limits::FIELDS_MAX as usize);
@@ -329,10 +302,11 @@ async fn handshake(
         // RFC 9112 section 5.1: a proxy removes such spaces.
         builder.allow_spaces_after_header_name_in_responses(true);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        tasks.execute(async move { _ = connection.with_upgrades().await });
-        return Ok(Sender::Http1 { sender, tasks: guard });
+        let guard = task::spawn(async move { _ = connection.with_upgrades().await }, is_streamed);
+        return Ok(Sender::Http1 { sender, guard });
     }
-    let mut builder = http2::Builder::new(tasks.clone());
+    let (executor, guard) = OneTask::spawn(is_streamed);
+    let mut builder = http2::Builder::new(executor.clone());
     builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
     // A busy server may answer late, and TCP keepalive finds a dead host.
@@ -341,8 +315,8 @@ async fn handshake(
     builder.initial_stream_window_size(STREAM_WINDOW);
     builder.initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-    tasks.execute(async move { _ = connection.await });
-    Ok(Sender::Http2 { sender, scheme, tasks: guard })
+    executor.execute(async move { _ = connection.await });
+    Ok(Sender::Http2 { sender, scheme, guard })
 }
 
 /// The bytes of a response that an HTTP/2 server may send ahead.
