@@ -1,5 +1,7 @@
 //! TLS to an upstream.
 
+mod negotiation;
+
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, SystemTime};

@@ -212,7 +212,7 @@ impl HttpRoute {
     /// [DUP-8] Returns whether the route streams uploads. HTTP/1.1 on a Unix socket has no reset, so some
     /// servers take a cut upload for a whole one. The operator must ask for it.
     pub fn takes_uploads(&self) -> bool {
-        let has_reset = self.upstreams.is_http2
+        let has_reset = self.upstreams.is_http2 == Some(true)
             || self.servers().all(|it| matches!(it, HttpServer::Tcp { .. }));
         self.api.as_ref().is_some_and(|api| api.duplex.unwrap_or(has_reset))
     }

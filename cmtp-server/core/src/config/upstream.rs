@@ -77,8 +77,8 @@ impl<'de> Visitor<'de> for ToVisitor {
 pub struct UpstreamSettings {
     /// The path of the active health check.
     pub health: Option<PathAndQuery>,
-    /// Whether every request uses HTTP/2, and not only gRPC calls.
-    pub is_http2: bool,
+    /// Whether requests other than gRPC calls use HTTP/2. By default they do if a TLS server offers it.
+    pub is_http2: Option<bool>,
     /// Whether a connection may carry several requests. By default it may, but after a body only those
     /// of the same caller.
     pub keepalive: Option<bool>,
@@ -105,7 +105,7 @@ impl UpstreamSettings {
         }
         Ok(Self {
             health: entry.health.as_ref().map(path).transpose()?,
-            is_http2: entry.http2.unwrap_or(false),
+            is_http2: entry.http2,
             keepalive: entry.keepalive,
             is_sticky: entry.sticky.unwrap_or(false),
             drops_trailers: entry.drop_trailers.unwrap_or(false),
@@ -115,7 +115,7 @@ impl UpstreamSettings {
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
         entry.health = self.health.as_ref().map(PathAndQuery::to_string);
-        entry.http2 = self.is_http2.then_some(true);
+        entry.http2 = self.is_http2;
         entry.keepalive = self.keepalive;
         entry.sticky = self.is_sticky.then_some(true);
         entry.drop_trailers = self.drops_trailers.then_some(true);

@@ -47,7 +47,9 @@ impl BodyReader {
         mut self,
         budget: &mut Portion<'_>,
     ) -> Result<ResponseBody, HttpFailure> {
-        let length = self.body.size_hint().exact().unwrap_or_default();
+        // Over HTTP/2, the hint of a 304 is the length of the body that it leaves out.
+        let hint = self.body.size_hint().exact().filter(|_| !self.body.is_end_stream());
+        let length = hint.unwrap_or_default();
         if length > self.max_len {
             return self.too_large([]);
         }

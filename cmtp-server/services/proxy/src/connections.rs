@@ -15,7 +15,7 @@ use cmtp_spec::limits;
 use futures::future::join_all;
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, WWW_AUTHENTICATE};
-use hyper::{Response, StatusCode, Version};
+use hyper::{Response, StatusCode};
 use tokio::time::{Instant, timeout};
 
 pub(super) use self::group::Group;
@@ -23,12 +23,15 @@ use crate::check::Check;
 use crate::failure::HttpFailure;
 use crate::metrics::UpstreamMetrics;
 use crate::pool::{Attempt, FailedAttempt, Sent, Upstream};
+use crate::protocol::{Protocol, fits_http2};
 use crate::server::{HttpRequest, Sender, Server};
 use crate::upload::PendingSuccess;
 
 /// The upstreams of one service.
 pub(super) struct Connections {
     pub(super) settings: UpstreamSettings,
+    /// The protocol of requests other than gRPC calls and WebSockets.
+    pub(super) protocol: Protocol,
     groups: Vec<Arc<Group>>,
     turn: AtomicUsize,
     /// The affinity of the next session. It wraps around.
@@ -43,6 +46,7 @@ pub(super) struct Connections {
 /// The limits on sending one request.
 #[derive(Clone, Copy)]
 pub(super) struct SendOptions<'a> {
+    pub(super) protocol: Protocol,
     /// Whether the request may be sent again after it reached a server.
     pub(super) is_repeatable: bool,
     pub(super) is_of_door: bool,
@@ -84,12 +88,11 @@ impl Connections {
         pattern: &str,
         metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
-        let UpstreamSettings { health, is_http2, .. } = route.upstreams();
-        let version = if *is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+        let protocol = Protocol::of_route(route);
         // Only the route's first service is checked, because a prefix's service may lack the health path.
-        let check = match health {
+        let check = match &route.upstreams().health {
             Some(path) if servers == route.services()[0] => {
-                Some(Check { path: Some(path.clone()), version })
+                Some(Check { path: Some(path.clone()), protocol })
             }
             _ => None,
         };
@@ -100,6 +103,7 @@ impl Connections {
         });
         Ok(Self {
             settings: route.upstreams().clone(),
+            protocol,
             groups: groups.collect(),
             turn: AtomicUsize::new(0),
             sessions: AtomicU8::new(0),
@@ -137,11 +141,15 @@ impl Connections {
         // [DUP-15] Input goes on a new connection, which is not used again.
         let is_last = is_duplex
             || self.settings.keepalive == Some(false)
-            || request.headers().contains_key(CONNECTION)
             || logs_in_connection(request.headers(), &AUTHORIZATION);
+        // [HTP-56] HTTP/2 is of use only if another request may follow.
+        let mut protocol = match options.protocol {
+            Protocol::Negotiated if is_last || !fits_http2(&request) => Protocol::Http1,
+            other => other,
+        };
+        let asks_to_close = request.headers().contains_key(CONNECTION);
         let has_body = !request.body().is_end_stream();
-        let may_leave_body =
-            request.version() == Version::HTTP_11 && self.settings.keepalive.is_none();
+        let may_leave_body = self.settings.keepalive.is_none();
         let mut untried = self.in_order(options.affinity);
         let mut last = HttpFailure::Unreachable;
         let mut tried = Vec::new();
@@ -164,6 +172,7 @@ impl Connections {
             // [HTP-36] A read that was sent is repeated at most once, on a new connection.
             let was_sent = !last.is_unsent();
             let attempt = Attempt {
+                protocol,
                 is_repeatable: options.is_repeatable && !was_sent,
                 needs_new_connection: was_sent || is_duplex,
                 connect_timeout: CONNECT_TIMEOUT.min(half()),
@@ -175,6 +184,9 @@ impl Connections {
             };
             match upstream.send(request, attempt).await {
                 Ok(Sent { response, sender, was_owned }) => {
+                    // [HTP-29] HTTP/2 cannot take a body for a request.
+                    let is_http1 = sender.protocol() == Protocol::Http1;
+                    let is_last = is_last || is_http1 && asks_to_close;
                     // A server that rejects a request often leaves its body unread.
                     let is_reusable = !is_last
                         && (!has_body || response.status().is_success())
@@ -182,7 +194,8 @@ impl Connections {
                     // [HTP-24] An unread body would become the start of another caller's request. A
                     // later success shows that none is left.
                     let may_be_unread = has_body || was_owned && !response.status().is_success();
-                    let owner = (may_leave_body && may_be_unread).then_some(options.owner);
+                    let owner =
+                        (is_http1 && may_leave_body && may_be_unread).then_some(options.owner);
                     let lease = Lease {
                         sender,
                         upstream,
@@ -195,10 +208,13 @@ impl Connections {
                     return Ok(HttpExchange { response, lease });
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
-                Err(FailedAttempt { failure, retry, was_idle }) => {
+                Err(FailedAttempt { failure, retry, was_idle, falls_back }) => {
                     request = *retry.ok_or(failure)?;
                     last = if was_sent { last } else { failure };
-                    if was_idle {
+                    if falls_back {
+                        protocol = Protocol::Http1;
+                    }
+                    if was_idle || falls_back {
                         untried.push_front(upstream);
                     } else {
                         tried.push(upstream);

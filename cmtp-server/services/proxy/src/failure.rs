@@ -27,6 +27,8 @@ pub(super) enum HttpFailure {
     NotHttp,
     /// The response to an HTTP/2 request is not valid HTTP/2.
     NotHttp2,
+    /// The server has selected HTTP/2, but rejects the request in it or sends an invalid response.
+    NeedsHttp1,
     /// The response body is truncated.
     Truncated,
     /// The response exceeds the node's body limit.
@@ -57,17 +59,6 @@ impl HttpFailure {
         tls::handshake_failure(error).map_or(Self::Unreachable, Self::Tls)
     }
 
-    /// Classifies the failure of a request. `is_unconfirmed` is that of its [`NewConnection`], if it
-    /// is the first one.
-    ///
-    /// [`NewConnection`]: super::server::NewConnection
-    pub(super) fn of_request(error: hyper::Error, is_unconfirmed: bool) -> Self {
-        match tls::late_handshake_failure(&error) {
-            Some(rejection) if is_unconfirmed => Self::Tls(rejection),
-            _ => error.into(),
-        }
-    }
-
     /// Describes the failure to open a connection, for the log.
     pub(super) fn describe_connect(error: &io::Error) -> String {
         match Self::of_connect(error) {
@@ -96,6 +87,10 @@ impl HttpFailure {
             Self::Lost => {
                 end(CallEnd::Lost, "the service closed the connection before it responded")
             }
+            Self::NeedsHttp1 => end(
+                CallEnd::Lost,
+                "the service offers HTTP/2 but needs HTTP/1.1, which later calls use; its route needs http2 = false",
+            ),
             Self::Truncated => end(CallEnd::Lost, "the service's response was truncated"),
             Self::HeadersTooLarge => headers_too_large(),
             Self::TimedOut => deadline_exceeded(),

@@ -4,10 +4,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cmtp_spec::limits;
-use hyper::Version;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::protocol::Protocol;
 use crate::server::Sender;
 
 /// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
@@ -50,7 +50,7 @@ pub(super) struct IdleConnection {
 /// The request for which a connection is needed.
 #[derive(Clone, Copy)]
 pub(super) struct Need {
-    pub(super) version: Version,
+    pub(super) protocol: Protocol,
     /// Whether the request may be sent again if the server has just closed the connection.
     pub(super) is_repeatable: bool,
     pub(super) caller: u64,
@@ -67,7 +67,7 @@ impl IdlePool {
     /// Takes the most recently used connection that suits a request.
     pub(super) fn take(
         &self,
-        Need { version, is_repeatable, caller }: Need,
+        Need { protocol, is_repeatable, caller }: Need,
     ) -> Result<IdleConnection, Miss> {
         // [HTP-9] A write uses a new connection, or one that responded very recently.
         let max_idle = if is_repeatable { READ_IDLE } else { WRITE_IDLE };
@@ -75,7 +75,7 @@ impl IdlePool {
         let now = Instant::now();
         let fresh = idle.iter().enumerate().rev().take_while(|(_, it)| now - it.since < max_idle);
         let mut miss = Miss::NoneIdle;
-        for (position, it) in fresh.filter(|(_, it)| it.sender.version() == version) {
+        for (position, it) in fresh.filter(|(_, it)| protocol.accepts(it.sender.protocol())) {
             if it.sender.is_closed() || it.has_failed && !is_repeatable {
                 continue;
             }
@@ -190,7 +190,7 @@ mod tests {
             let pool = IdlePool::default();
             let mut sockets = Vec::new();
             for caller in (0..callers as u64).cycle().take(2 * UNUSED_MAX) {
-                let need = Need { version: Version::HTTP_11, is_repeatable: false, caller };
+                let need = Need { protocol: Protocol::Http1, is_repeatable: false, caller };
                 if let Ok(connection) = pool.take(need) {
                     pool.put(connection);
                     continue;

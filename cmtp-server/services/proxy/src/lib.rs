@@ -29,6 +29,7 @@ mod overrides;
 mod own_headers;
 mod phases;
 mod pool;
+mod protocol;
 mod request;
 mod response;
 mod reuse;

@@ -19,12 +19,13 @@ use hyper::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TE,
     TRANSFER_ENCODING,
 };
-use hyper::{Method, Request, StatusCode, Version};
+use hyper::{Method, Request, StatusCode};
 use tokio::time::Instant;
 
 use crate::api::FORWARDED_HOST;
 use crate::connections::{HttpExchange, SendOptions};
 use crate::duplex::RequestBody;
+use crate::protocol::Protocol;
 use crate::response::RequestInfo;
 use crate::reuse::allows_reuse;
 use crate::upload::{StreamedBody, UnsentInput};
@@ -131,7 +132,7 @@ impl HttpCall<'_> {
 
     /// [HTP-24] Asks the service to close the connection, unless another request may follow on it.
     async fn choose_reuse(&mut self, body: &Bytes, offload: &Offload) {
-        if self.is_http2() || self.kind.is_websocket() {
+        if self.protocol() == Protocol::Http2 || self.kind.is_websocket() {
             return;
         }
         let keepalive = self.connections.settings.keepalive;
@@ -150,15 +151,13 @@ impl HttpCall<'_> {
         body: Bytes,
         upload: Option<Input>,
     ) -> (Request<RequestBody>, Option<UnsentInput>) {
-        let is_http2 = self.is_http2();
         let mut request = Request::new(RequestBody::Whole(body));
         *request.method_mut() = self.line.method.clone();
-        *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         *request.uri_mut() = self.line.uri.clone();
         *request.headers_mut() = mem::take(&mut self.headers);
         let Some(upload) = upload else { return (request, None) };
         let length = InputLength::of(call.origin).and_then(|it| it.0);
-        announce_input(request.headers_mut(), length, is_http2);
+        announce_input(request.headers_mut(), length, self.protocol() == Protocol::Http2);
         let (body, unsent) = StreamedBody::new(upload, length);
         *request.body_mut() = RequestBody::Streamed(body);
         // A gRPC service may end a call at any time, and a read has no effect to lose.
@@ -167,6 +166,7 @@ impl HttpCall<'_> {
 
     fn send_options(&self, call: &Call<'_>) -> SendOptions<'_> {
         SendOptions {
+            protocol: self.protocol(),
             is_repeatable: self.is_repeatable,
             is_of_door: self.is_of_door,
             is_duplex: self.duplex.is_some(),
@@ -236,12 +236,12 @@ impl HttpCall<'_> {
         }
     }
 
-    fn is_http2(&self) -> bool {
+    fn protocol(&self) -> Protocol {
         match self.kind {
-            CallKind::Plain => self.connections.settings.is_http2,
+            CallKind::Plain => self.connections.protocol,
             // [HTP-25] A node MUST send a gRPC call over HTTP/2.
-            CallKind::Grpc(_) => true,
-            CallKind::WebSocket(_) => false,
+            CallKind::Grpc(_) => Protocol::Http2,
+            CallKind::WebSocket(_) => Protocol::Http1,
         }
     }
 }

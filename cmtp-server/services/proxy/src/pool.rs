@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use hyper::Response;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
-use hyper::{Response, Version};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -17,6 +17,7 @@ use crate::failure::HttpFailure;
 use crate::health::Health;
 use crate::idle::{IdleConnection, IdlePool, Miss, Need};
 use crate::metrics::Meters;
+use crate::protocol::Protocol;
 use crate::server::{HttpRequest, NewConnection, Sender, Server};
 use crate::tls;
 
@@ -44,6 +45,7 @@ pub(super) struct Sent {
 /// The limits on one attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
+    pub(super) protocol: Protocol,
     /// Whether the request may be sent again after it reached the server.
     pub(super) is_repeatable: bool,
     pub(super) needs_new_connection: bool,
@@ -56,7 +58,7 @@ pub(super) struct Attempt {
     pub(super) is_callers_deadline: bool,
     /// A hash of the caller's identity.
     pub(super) owner: u64,
-    /// Whether only this caller may use the connection afterwards.
+    /// Whether only this caller may use an HTTP/1.1 connection afterwards.
     pub(super) would_be_owned: bool,
 }
 
@@ -67,13 +69,15 @@ pub(super) struct FailedAttempt {
     pub(super) retry: Option<Box<HttpRequest>>,
     /// Whether the server may only have closed an idle connection.
     pub(super) was_idle: bool,
+    /// Whether the server may accept `retry` over HTTP/1.1.
+    pub(super) falls_back: bool,
 }
 
 /// A request that waits for its response. Dropping it counts the request as unanswered.
 struct Waiting<'a> {
     /// `None` once the server has reacted.
     upstream: Option<&'a Arc<Upstream>>,
-    version: Version,
+    protocol: Protocol,
     since: Instant,
     has_timed_out: bool,
     /// Whether the upstream may still be waiting for input, so that its silence means nothing.
@@ -114,12 +118,12 @@ impl Upstream {
         mut request: HttpRequest,
         attempt: Attempt,
     ) -> Result<Sent, FailedAttempt> {
-        let need = Need {
-            version: request.version(),
-            is_repeatable: attempt.is_repeatable,
-            caller: attempt.owner,
-        };
         let miss = loop {
+            let need = Need {
+                protocol: self.server.fallback.narrow(attempt.protocol),
+                is_repeatable: attempt.is_repeatable,
+                caller: attempt.owner,
+            };
             let taken = if attempt.needs_new_connection {
                 Err(Miss::NoneIdle)
             } else {
@@ -174,24 +178,28 @@ impl Upstream {
         request: HttpRequest,
         attempt: Attempt,
     ) -> Result<Sent, FailedAttempt> {
-        let NewConnection { mut sender, is_unconfirmed } =
-            match self.server.connect_for(&request, attempt.connect_timeout).await {
-                Ok(connection) => connection,
-                Err(error) => {
-                    let failure = HttpFailure::of_connect(&error);
-                    // A caller must not be able to pause a healthy upstream.
-                    let is_callers_fault = failure == HttpFailure::Tls(tls::OTHER_PROTOCOL)
-                        || error.kind() == ErrorKind::TimedOut
-                            && attempt.is_callers_connect_timeout;
-                    match is_callers_fault {
-                        true => self.meters.calls.failed(),
-                        false => self.count_unreachable(&HttpFailure::describe_connect(&error)),
-                    }
-                    return Err(FailedAttempt::new(failure, Some(request)));
+        let NewConnection { mut sender, is_unconfirmed } = match self
+            .server
+            .connect_for(&request, attempt.protocol, attempt.connect_timeout)
+            .await
+        {
+            Ok(connection) => connection,
+            Err(error) => {
+                let failure = HttpFailure::of_connect(&error);
+                // A caller must not be able to pause a healthy upstream.
+                let is_callers_fault = failure == HttpFailure::Tls(tls::OTHER_PROTOCOL)
+                    || error.kind() == ErrorKind::TimedOut && attempt.is_callers_connect_timeout;
+                match is_callers_fault {
+                    true => self.meters.calls.failed(),
+                    false => self.count_unreachable(&HttpFailure::describe_connect(&error)),
                 }
-            };
+                return Err(FailedAttempt::new(failure, Some(request)));
+            }
+        };
         let response = self.send_on(&mut sender, is_unconfirmed, request, attempt).await;
-        let response = response.map_err(|failed| self.count(failed, attempt))?;
+        let response = response.map_err(|failed| {
+            if failed.falls_back { failed } else { self.count(failed, attempt) }
+        })?;
         Ok(Sent { response, sender, was_owned: false })
     }
 
@@ -202,13 +210,13 @@ impl Upstream {
         request: HttpRequest,
         attempt: Attempt,
     ) -> Result<Response<Incoming>, FailedAttempt> {
-        let version = request.version();
-        let copy = (attempt.is_repeatable || version == Version::HTTP_2)
+        let protocol = sender.protocol();
+        let copy = (attempt.is_repeatable || protocol != Protocol::Http1)
             .then(|| copy_of(&request))
             .flatten();
         let mut waiting = Waiting {
             upstream: Some(self),
-            version,
+            protocol,
             since: Instant::now(),
             has_timed_out: false,
             is_duplex: attempt.deadline.is_none(),
@@ -230,13 +238,18 @@ impl Upstream {
             }
             Err(error) => error,
         };
-        // A returned request was never sent.
-        if let Some(unsent) = error.take_message() {
-            return Err(FailedAttempt::new(HttpFailure::Unreachable, Some(copy.unwrap_or(unsent))));
-        }
-        let failure = HttpFailure::of_request(error.into_error(), is_unconfirmed);
-        let is_safe = failure.is_unsent() || failure == HttpFailure::Lost && attempt.is_repeatable;
-        Err(FailedAttempt::new(failure, if is_safe { copy } else { None }))
+        let (failure, request) = match error.take_message() {
+            // A returned request was never sent.
+            Some(unsent) => (HttpFailure::Unreachable, Some(copy.unwrap_or(unsent))),
+            None => (sender.failure(error.into_error(), is_unconfirmed), copy),
+        };
+        let is_lost = matches!(failure, HttpFailure::Lost | HttpFailure::NeedsHttp1);
+        let retry = request.filter(|_| failure.is_unsent() || is_lost && attempt.is_repeatable);
+        // [HTP-57] nginx may refuse the first stream of every connection, if it has a body.
+        let falls_back = protocol == Protocol::Negotiated
+            && retry.is_some()
+            && matches!(failure, HttpFailure::Unreachable | HttpFailure::NeedsHttp1);
+        Err(FailedAttempt { falls_back, ..FailedAttempt::new(failure, retry) })
     }
 
     fn count(&self, failed: FailedAttempt, attempt: Attempt) -> FailedAttempt {
@@ -247,7 +260,7 @@ impl Upstream {
                 return failed;
             }
             // A caller must not be able to pause a healthy upstream.
-            HttpFailure::NotHttp2 | HttpFailure::HeadersTooLarge => {}
+            HttpFailure::NotHttp2 | HttpFailure::NeedsHttp1 | HttpFailure::HeadersTooLarge => {}
             // The service may have given up on a caller that sent its input too slowly.
             HttpFailure::Lost if attempt.deadline.is_none() => {}
             HttpFailure::TimedOut if attempt.is_callers_deadline => {}
@@ -320,7 +333,7 @@ impl Upstream {
 
 impl FailedAttempt {
     fn new(failure: HttpFailure, retry: Option<HttpRequest>) -> Self {
-        Self { failure, retry: retry.map(Box::new), was_idle: false }
+        Self { failure, retry: retry.map(Box::new), was_idle: false, falls_back: false }
     }
 }
 
@@ -336,7 +349,7 @@ impl Drop for Waiting<'_> {
             && upstream.health().unanswered()
         {
             runtime.spawn(
-                Check { path: None, version: self.version }.repeat(Arc::downgrade(upstream)),
+                Check { path: None, protocol: self.protocol }.repeat(Arc::downgrade(upstream)),
             );
         }
     }
@@ -348,7 +361,6 @@ fn copy_of(request: &HttpRequest) -> Option<HttpRequest> {
     copy.method_mut().clone_from(request.method());
     copy.uri_mut().clone_from(request.uri());
     copy.headers_mut().clone_from(request.headers());
-    *copy.version_mut() = request.version();
     Some(copy)
 }
 

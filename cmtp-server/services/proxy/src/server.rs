@@ -3,6 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::{Proxy, ProxyError, ProxyUse};
@@ -25,6 +26,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
 use crate::duplex::RequestBody;
+use crate::failure::HttpFailure;
+use crate::protocol::{Fallback, Protocol};
 use crate::socket::{self, Endpoint, ReadAfterReset};
 use crate::task::{self, OneTask, TaskGuard};
 use crate::tls::{self, ResumingConnector};
@@ -33,10 +36,19 @@ use crate::upload::BodyEnd;
 pub(super) type HttpRequest = Request<RequestBody>;
 
 /// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
-/// a slow reader or a server's stream limit cannot delay other callers.
+/// a slow reader, a server's stream limit or a request that ends the connection cannot harm other callers.
 pub(super) enum Sender {
-    Http1 { sender: http1::SendRequest<RequestBody>, guard: Option<TaskGuard> },
-    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, guard: Option<TaskGuard> },
+    Http1 {
+        sender: http1::SendRequest<RequestBody>,
+        guard: Option<TaskGuard>,
+    },
+    Http2 {
+        sender: http2::SendRequest<RequestBody>,
+        scheme: Scheme,
+        guard: Option<TaskGuard>,
+        /// Set if the server could have selected HTTP/1.1.
+        fallback: Option<Arc<Fallback>>,
+    },
 }
 
 impl Sender {
@@ -52,6 +64,8 @@ impl Sender {
                 sender.try_send_request(request).await
             }
             Self::Http2 { sender, scheme, .. } => {
+                *request.version_mut() = Version::HTTP_2;
+                request.headers_mut().remove(CONNECTION);
                 // RFC 9113 section 8.3.1: `:authority` replaces `host`.
                 let host = request.headers_mut().remove(HOST);
                 let mut parts = request.uri().clone().into_parts();
@@ -86,11 +100,27 @@ impl Sender {
         }
     }
 
-    pub(super) const fn version(&self) -> Version {
+    /// Returns the protocol in use. [`Protocol::Negotiated`] means that the server has selected HTTP/2.
+    pub(super) const fn protocol(&self) -> Protocol {
         match self {
-            Self::Http1 { .. } => Version::HTTP_11,
-            Self::Http2 { .. } => Version::HTTP_2,
+            Self::Http1 { .. } => Protocol::Http1,
+            Self::Http2 { fallback: None, .. } => Protocol::Http2,
+            Self::Http2 { fallback: Some(_), .. } => Protocol::Negotiated,
         }
+    }
+
+    /// Classifies the failure of a request. `is_unconfirmed` is that of its [`NewConnection`], if it
+    /// is the first one.
+    pub(super) fn failure(&self, error: hyper::Error, is_unconfirmed: bool) -> HttpFailure {
+        if let Self::Http2 { fallback: Some(fallback), .. } = self
+            && let Some(failure) = fallback.note(&error)
+        {
+            return failure;
+        }
+        if is_unconfirmed && let Some(rejection) = tls::late_handshake_failure(&error) {
+            return HttpFailure::Tls(rejection);
+        }
+        error.into()
     }
 }
 
@@ -125,6 +155,8 @@ pub(super) struct Server {
     pub(super) origin: String,
     /// The origin, or the path of a Unix socket, for logs and metrics.
     pub(super) name: String,
+    /// The servers of a host name share it.
+    pub(super) fallback: Arc<Fallback>,
 }
 
 #[derive(Clone)]
@@ -185,6 +217,7 @@ impl Server {
             endpoint: None,
             host,
             origin: format!("{scheme}://{authority}"),
+            fallback: Arc::new(Fallback::new(name.clone())),
             name,
         })
     }
@@ -211,16 +244,17 @@ impl Server {
     /// Opens a connection within `limit`. Without TLS, HTTP/2 starts with prior knowledge.
     pub(super) async fn connect(
         &self,
-        version: Version,
+        protocol: Protocol,
         limit: Duration,
     ) -> io::Result<NewConnection> {
-        self.open(version, limit, Ending::Plain).await
+        self.open(protocol, limit, Ending::Plain).await
     }
 
     /// Like [`Self::connect`], for `request`.
     pub(super) fn connect_for(
         &self,
         request: &HttpRequest,
+        protocol: Protocol,
         limit: Duration,
     ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
         let ending = match request.body() {
@@ -232,15 +266,16 @@ impl Server {
             }
             RequestBody::Whole(_) => Ending::Plain,
         };
-        self.open(request.version(), limit, ending)
+        self.open(protocol, limit, ending)
     }
 
     async fn open(
         &self,
-        version: Version,
+        protocol: Protocol,
         limit: Duration,
         ending: Ending,
     ) -> io::Result<NewConnection> {
+        let protocol = self.fallback.narrow(protocol);
         let is_streamed = matches!(ending, Ending::OfUpload(_));
         let deadline = Instant::now() + limit;
         let mut is_unconfirmed = false;
@@ -259,64 +294,75 @@ impl Server {
                         }
                     };
                     let stream = match ending {
-                        Ending::OfUpload(end) if version != Version::HTTP_2 => {
+                        Ending::OfUpload(end) if protocol != Protocol::Http2 => {
                             ReadAfterReset::ending_with_reset(stream, end)?
                         }
                         Ending::ByServer => ReadAfterReset::closed_by_server(stream),
                         _ => ReadAfterReset::new(stream),
                     };
                     let Some((tls, name)) = tls else {
-                        return handshake(stream, version, Scheme::HTTP, is_streamed).await;
+                        return self.handshake(stream, protocol, Scheme::HTTP, is_streamed).await;
                     };
-                    let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
-                    let stream = tls.connect(name.clone(), alpn, stream).await?;
-                    is_unconfirmed =
-                        stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
-                    handshake(stream, version, Scheme::HTTPS, is_streamed).await
+                    let stream = tls.connect(name.clone(), protocol.alpn(), stream).await?;
+                    let session = stream.get_ref().1;
+                    is_unconfirmed = session.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+                    let protocol = protocol.selected(session.alpn_protocol());
+                    self.handshake(stream, protocol, Scheme::HTTPS, is_streamed).await
                 }
                 ServerAddress::Unix(path) => {
                     let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
-                    handshake(stream, version, Scheme::HTTP, is_streamed).await
+                    self.handshake(stream, protocol, Scheme::HTTP, is_streamed).await
                 }
             }
         };
         let sender = timeout_at(deadline, connecting).await??;
         Ok(NewConnection { sender, is_unconfirmed })
     }
-}
 
-/// Starts HTTP on `stream`. The connection's task exits when the sender is dropped or the server
-/// closes the connection. A pending request receives the error.
-async fn handshake(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    version: Version,
-    scheme: Scheme,
-    is_streamed: bool,
-) -> io::Result<Sender> {
-    let stream = TokioIo::new(stream);
-    if version != Version::HTTP_2 {
-        let mut builder = http1::Builder::new();
-        builder.max_headers(limits::FIELDS_MAX as usize);
-        // [LIM-10] A download holds three such buffers, which would otherwise grow to 400 KiB each.
-        builder.max_buf_size(limits::LAYER_FRAME_MAX as usize);
-        // RFC 9112 section 5.1: a proxy removes such spaces.
-        builder.allow_spaces_after_header_name_in_responses(true);
+    /// Starts HTTP on `stream`. The connection's task exits when the sender is dropped or the server
+    /// closes the connection. A pending request receives the error.
+    async fn handshake(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        protocol: Protocol,
+        scheme: Scheme,
+        is_streamed: bool,
+    ) -> io::Result<Sender> {
+        let stream = TokioIo::new(stream);
+        if protocol == Protocol::Http1 {
+            let mut builder = http1::Builder::new();
+            builder.max_headers(limits::FIELDS_MAX as usize);
+            // [LIM-10] A download holds three such buffers, which would otherwise grow to 400 KiB each.
+            builder.max_buf_size(limits::LAYER_FRAME_MAX as usize);
+            // RFC 9112 section 5.1: a proxy removes such spaces.
+            builder.allow_spaces_after_header_name_in_responses(true);
+            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+            let guard =
+                task::spawn(async move { _ = connection.with_upgrades().await }, is_streamed);
+            return Ok(Sender::Http1 { sender, guard });
+        }
+        let (executor, guard) = OneTask::spawn(is_streamed);
+        let mut builder = http2::Builder::new(executor.clone());
+        builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
+        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
+        // A busy server may answer late, and TCP keepalive finds a dead host.
+        builder.keep_alive_timeout(PING_INTERVAL);
+        // [LIM-10] The window is memory that no budget covers.
+        builder.initial_stream_window_size(STREAM_WINDOW);
+        builder.initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        let guard = task::spawn(async move { _ = connection.with_upgrades().await }, is_streamed);
-        return Ok(Sender::Http1 { sender, guard });
+        let fallback = (protocol == Protocol::Negotiated).then(|| Arc::clone(&self.fallback));
+        let of_task = fallback.clone();
+        executor.execute(async move {
+            // A request that a GOAWAY includes does not get its error code.
+            if let Err(error) = connection.await
+                && let Some(fallback) = of_task
+            {
+                fallback.note(&error);
+            }
+        });
+        Ok(Sender::Http2 { sender, scheme, guard, fallback })
     }
-    let (executor, guard) = OneTask::spawn(is_streamed);
-    let mut builder = http2::Builder::new(executor.clone());
-    builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
-    builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
-    // A busy server may answer late, and TCP keepalive finds a dead host.
-    builder.keep_alive_timeout(PING_INTERVAL);
-    // [LIM-10] The window is memory that no budget covers.
-    builder.initial_stream_window_size(STREAM_WINDOW);
-    builder.initial_connection_window_size(CONNECTION_WINDOW);
-    let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-    executor.execute(async move { _ = connection.await });
-    Ok(Sender::Http2 { sender, scheme, guard })
 }
 
 /// The bytes of a response that an HTTP/2 server may send ahead.

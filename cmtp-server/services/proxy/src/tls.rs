@@ -45,13 +45,12 @@ impl ResumingConnector {
     pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         name: ServerName<'static>,
-        alpn: &[u8],
+        alpn: Vec<Vec<u8>>,
         stream: S,
     ) -> io::Result<TlsStream<S>> {
         let now = now_seconds();
         let sessions = self.sessions_at(now);
-        let stream =
-            sessions.connector.with_alpn(vec![alpn.to_vec()]).connect(name, stream).await?;
+        let stream = sessions.connector.with_alpn(alpn).connect(name, stream).await?;
         let connection = stream.get_ref().1;
         if connection.handshake_kind() != Some(HandshakeKind::Resumed) {
             let chain = connection.peer_certificates().unwrap_or_default();
@@ -124,7 +123,13 @@ pub(super) fn handshake_failure(error: &io::Error) -> Option<&'static str> {
 /// Returns the cause if the server has rejected the node's certificate. In TLS 1.3 the node learns
 /// that only after it has sent a request, which the server discards.
 pub(super) fn late_handshake_failure(error: &(dyn Error + 'static)) -> Option<&'static str> {
-    client_rejection(tls::cause(error)?)
+    if let Some(cause) = tls::cause(error) {
+        return client_rejection(cause);
+    }
+    // h2 keeps only the text of an I/O error.
+    let text = error.source()?.downcast_ref::<io::Error>()?.to_string();
+    let mut alerts = (0..=u8::MAX).map(|code| rustls::Error::AlertReceived(code.into()));
+    client_rejection(&alerts.find(|alert| alert.to_string() == text)?)
 }
 
 fn client_rejection(error: &rustls::Error) -> Option<&'static str> {
@@ -148,5 +153,4 @@ fn client_rejection(error: &rustls::Error) -> Option<&'static str> {
     }
 }
 
-pub(super) const OTHER_PROTOCOL: &str =
-    "it does not offer this version of HTTP; gRPC and a route with http2 need HTTP/2";
+pub(super) const OTHER_PROTOCOL: &str = "it does not offer this version of HTTP; gRPC and http2 = true need HTTP/2, and a server without HTTP/1.1 needs http2 = true";

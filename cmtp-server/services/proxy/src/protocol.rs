@@ -1,0 +1,120 @@
+//! The choice between HTTP/1.1 and HTTP/2 for a request to an upstream.
+
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use cmtp_server_core::config::HttpRoute;
+use cmtp_spec::BusAuth;
+use h2::Reason;
+
+use crate::failure::HttpFailure;
+use crate::server::HttpRequest;
+
+/// The versions of HTTP that a request may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Http1,
+    Http2,
+    /// HTTP/2 if the server selects it in the TLS handshake, and otherwise HTTP/1.1.
+    Negotiated,
+}
+
+/// Remembers that a server needs HTTP/1.1, although it selects HTTP/2.
+pub(super) struct Fallback {
+    /// The server's name, for the log.
+    upstream: String,
+    is_needed: AtomicBool,
+}
+
+impl Protocol {
+    /// [HTP-56] Returns the protocol of a route's requests, other than gRPC calls and WebSockets.
+    pub(super) fn of_route(route: &HttpRoute) -> Self {
+        let settings = route.upstreams();
+        let is_tls = route.bus_auth() == BusAuth::HTTPS;
+        match settings.is_http2 {
+            Some(true) => Self::Http2,
+            None if is_tls && settings.keepalive != Some(false) => Self::Negotiated,
+            _ => Self::Http1,
+        }
+    }
+
+    /// Returns the names to offer in the TLS handshake.
+    pub(super) fn alpn(self) -> Vec<Vec<u8>> {
+        match self {
+            Self::Http1 => vec![HTTP1.to_vec()],
+            Self::Http2 => vec![HTTP2.to_vec()],
+            Self::Negotiated => vec![HTTP2.to_vec(), HTTP1.to_vec()],
+        }
+    }
+
+    /// Returns the protocol of a connection whose server has selected the name `alpn`.
+    pub(super) fn selected(self, alpn: Option<&[u8]>) -> Self {
+        if self == Self::Negotiated && alpn != Some(HTTP2) { Self::Http1 } else { self }
+    }
+
+    /// Returns whether a request may use an idle connection. Other requests do not use those of gRPC
+    /// calls, because some servers choose a connection's handler by its first request.
+    pub(super) fn accepts(self, connection: Self) -> bool {
+        self == connection || self == Self::Negotiated && connection == Self::Http1
+    }
+}
+
+impl Fallback {
+    pub(super) const fn new(upstream: String) -> Self {
+        Self { upstream, is_needed: AtomicBool::new(false) }
+    }
+
+    /// Returns the part of `protocol` that works with the server.
+    pub(super) fn narrow(&self, protocol: Protocol) -> Protocol {
+        match protocol {
+            Protocol::Negotiated if self.is_needed.load(Ordering::Relaxed) => Protocol::Http1,
+            other => other,
+        }
+    }
+
+    /// [HTP-57] Learns from an error on a negotiated HTTP/2 connection. If the server needs HTTP/1.1,
+    /// returns the failure of the request that got the error.
+    pub(super) fn note(&self, error: &hyper::Error) -> Option<HttpFailure> {
+        let error = error.source()?.downcast_ref::<h2::Error>()?;
+        let reason = error.reason()?;
+        let is_invalid = error.is_library() && reason != Reason::NO_ERROR;
+        if reason != Reason::HTTP_1_1_REQUIRED && !is_invalid {
+            return None;
+        }
+        if !self.is_needed.swap(true, Ordering::Relaxed) {
+            tracing::warn!(upstream = self.upstream, %error, "HTTP/2 to the service failed, so it gets HTTP/1.1 until the next reload; set http2 = false in its route");
+        }
+        // RFC 9113 section 8.7: a request above a GOAWAY's last stream was not processed. A reset with
+        // this code has no such guarantee.
+        let is_unsent = error.is_remote() && error.is_go_away();
+        Some(if is_unsent { HttpFailure::Unreachable } else { HttpFailure::NeedsHttp1 })
+    }
+}
+
+/// [HTP-56] Returns whether the head of `request` is within the limits of every common HTTP/2 server.
+///
+/// Beyond them, nginx and Node.js end the connection or the stream without a status. The outcome of a write
+/// would be unknown, and a caller could make the upstream look broken.
+pub(super) fn fits_http2(request: &HttpRequest) -> bool {
+    let mut total = request.uri().path_and_query().map_or(0, |it| it.as_str().len());
+    let mut longest = total;
+    for (name, value) in request.headers() {
+        // RFC 9113 section 8.2.1
+        if value.as_bytes().trim_ascii().len() != value.len() {
+            return false;
+        }
+        let length = name.as_str().len() + value.len();
+        total += length;
+        longest = longest.max(length);
+    }
+    longest <= FIELD_MAX && total <= HEAD_MAX && request.headers().len() <= HEADERS_MAX
+}
+
+const HTTP1: &[u8] = b"http/1.1";
+const HTTP2: &[u8] = b"h2";
+/// The default of nginx before 1.19.7, in bytes.
+const FIELD_MAX: usize = 4096;
+/// Tomcat's default is 8,192 bytes, of which the pseudo-headers take some.
+const HEAD_MAX: usize = 8000;
+/// The default of Envoy, Apache and Tomcat is 100, with the pseudo-headers.
+const HEADERS_MAX: usize = 90;
