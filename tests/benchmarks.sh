@@ -131,7 +131,7 @@ callers() {
     build_tool quic_callers
     go build -o "$CARGO_TARGET_DIR/callers" tests/bench/callers/main.go
     python3 -B tests/bench/callers.py "$CMTP_BIN" "$CARGO_TARGET_DIR/gateways/bin" "$CARGO_TARGET_DIR/callers" \
-        --nats "$CMTP_VENV/bin/nats-server"
+        --nats "$CMTP_VENV/bin/nats-server" ${CMTP_ONLY:+--only "$CMTP_ONLY"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
 named_suite call-cost "the instructions, allocations, system calls and commits of one call, over HTTPS and from QUIC to NATS"

@@ -2,6 +2,7 @@
 //
 // The API counts its connections and full TLS handshakes, and reports both at /counts. The callers take turns on 64
 // connections, print the number of calls, and fail if any call does. With -nats, the API is a NATS service.
+// With -http2, it is Go's own server, which offers HTTP/2.
 package main
 
 import (
@@ -34,6 +35,13 @@ func order(number int64) string {
 	return fmt.Sprintf(`{"number":%d,"items":[%s]}`, number, strings.Join(items, ","))
 }
 
+func reply(request *http.Request, body string) string {
+	if request.URL.Path == "/counts" {
+		return fmt.Sprint(connections.Load(), handshakes.Load())
+	}
+	return body
+}
+
 func serve(connection net.Conn, body string) {
 	defer connection.Close()
 	connections.Add(1)
@@ -47,10 +55,7 @@ func serve(connection net.Conn, body string) {
 			return
 		}
 		_, _ = io.Copy(io.Discard, request.Body)
-		said := body
-		if request.URL.Path == "/counts" {
-			said = fmt.Sprint(connections.Load(), handshakes.Load())
-		}
+		said := reply(request, body)
 		_, _ = fmt.Fprintf(connection, "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%s", len(said), said)
 		if request.Close {
 			return
@@ -58,12 +63,35 @@ func serve(connection net.Conn, body string) {
 	}
 }
 
-func runAPI(address, cert, key string) {
+func serveHTTP2(listener net.Listener, cert, key, body string) {
+	server := http.Server{
+		Handler: http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+			_, _ = io.Copy(io.Discard, request.Body)
+			said := reply(request, body)
+			response.Header().Set("content-type", "application/json")
+			response.Header().Set("content-length", strconv.Itoa(len(said)))
+			_, _ = io.WriteString(response, said)
+		}),
+		TLSConfig: &tls.Config{VerifyConnection: func(state tls.ConnectionState) error {
+			connections.Add(1)
+			if !state.DidResume {
+				handshakes.Add(1)
+			}
+			return nil
+		}},
+	}
+	log.Fatal(server.ServeTLS(listener, cert, key))
+}
+
+func runAPI(address, cert, key string, offersHTTP2 bool) {
 	listener := must(net.Listen("tcp", address))
+	body := order(7)
+	if offersHTTP2 {
+		serveHTTP2(listener, cert, key, body)
+	}
 	if key != "" {
 		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(cert, key))}})
 	}
-	body := order(7)
 	for {
 		go serve(must(listener.Accept()), body)
 	}
@@ -137,6 +165,7 @@ func must[T any](value T, err error) T {
 func main() {
 	api := flag.String("api", "", "the address on which the API listens")
 	key := flag.String("key", "", "the private key with which the API speaks TLS")
+	offersHTTP2 := flag.Bool("http2", false, "whether the API offers HTTP/2, which needs -key")
 	nats := flag.String("nats", "", "the address of the NATS server on which the API responds")
 	gateway := flag.String("gateway", "", "the address that the callers call, with the API keys in the arguments")
 	cert := flag.String("cert", "", "the certificate of the API and of the gateway")
@@ -144,7 +173,7 @@ func main() {
 	duration := flag.Duration("duration", 2*time.Second, "the duration of the calls")
 	flag.Parse()
 	if *api != "" {
-		runAPI(*api, *cert, *key)
+		runAPI(*api, *cert, *key, *offersHTTP2)
 	}
 	if *nats != "" {
 		runService(*nats)
