@@ -16,32 +16,44 @@ pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
 pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
     match platform::allocate(file, bytes.clone()) {
         // Fall back to writing zeros if the file system cannot preallocate.
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => write_zeros(file, bytes),
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            write_zeros(file, bytes, STEP_MIN)
+        }
         allocated => allocated,
     }
 }
 
-pub(super) fn write_zeros(file: &File, bytes: Range<u64>) -> io::Result<()> {
-    write_zeros_in_steps(file, bytes, STEP_MIN)
+/// Durably overwrites a range of `file` with zeros, with one sync for about every `step` bytes.
+pub(super) fn write_zeros(file: &File, bytes: Range<u64>, step: u64) -> io::Result<()> {
+    write_zeros_with(bytes, step, |zeros, at| file.write_all_at(zeros, at), || file.sync_data())
 }
 
-/// Like [`write_zeros`], with one sync for about every `step` bytes.
-pub(super) fn write_zeros_in_steps(file: &File, bytes: Range<u64>, step: u64) -> io::Result<()> {
+/// Like [`write_zeros`], for any kind of file.
+pub(super) fn write_zeros_with(
+    bytes: Range<u64>,
+    step: u64,
+    mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
+    sync: impl Fn() -> io::Result<()>,
+) -> io::Result<()> {
     let step = step.max(1).next_multiple_of(STEP_MIN);
     let mut at = bytes.start;
     while at < bytes.end {
         let end = bytes.end.min(at.saturating_add(step));
-        fill(file, at..end)?;
-        file.sync_data()?;
+        fill(at..end, &mut write)?;
+        sync()?;
         at = end;
     }
     Ok(())
 }
 
-fn fill(file: &impl FileExt, bytes: Range<u64>) -> io::Result<()> {
+/// Passes the zeros for a range to `write`, each part with its offset.
+pub(super) fn fill(
+    bytes: Range<u64>,
+    mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
     for at in bytes.clone().step_by(ZEROS.len()) {
         let length = usize::try_from(bytes.end - at).unwrap_or(usize::MAX).min(ZEROS.len());
-        file.write_all_at(&ZEROS[..length], at)?;
+        write(&ZEROS[..length], at)?;
     }
     Ok(())
 }
@@ -68,37 +80,24 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The fewest zeros between two syncs.
-const STEP_MIN: u64 = 1 << 20;
+/// The fewest zeros between two syncs. Small, because the syncs of commits wait for all of the disk's queued work.
+pub(super) const STEP_MIN: u64 = 1 << 20;
 /// Small, because Linux may cache each write as one unit, all of which a later commit makes dirty.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::cell::RefCell;
-
     use super::*;
-
-    /// The offset and the length of each write.
-    #[derive(Default)]
-    struct Writes(RefCell<Vec<(u64, usize)>>);
-
-    impl FileExt for Writes {
-        fn read_at(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<usize> {
-            Ok(0)
-        }
-
-        fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-            self.0.borrow_mut().push((offset, bytes.len()));
-            Ok(bytes.len())
-        }
-    }
 
     #[test]
     fn zeros_cover_their_range_in_small_writes() {
-        let writes = Writes::default();
-        fill(&writes, 10..40_000).unwrap();
-        assert_eq!(writes.0.take(), [(10, 16_384), (16_394, 16_384), (32_778, 7_222)]);
+        let mut writes = Vec::new();
+        let write = |zeros: &[u8], at: u64| {
+            writes.push((at, zeros.len()));
+            Ok(())
+        };
+        write_zeros_with(10..40_000, STEP_MIN, write, || Ok(())).unwrap();
+        assert_eq!(writes, [(10, 16_384), (16_394, 16_384), (32_778, 7_222)]);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cmtp_base::files::sync_directory;
 
-use crate::files::{allocate, private};
+use crate::files::{STEP_MIN, allocate, private, write_zeros_with};
 
 /// A directory of preallocated files.
 pub trait Disk: Send + Sync {
@@ -101,15 +101,5 @@ impl DiskFile for File {
 
 /// Durably overwrites a range of a file with zeros.
 pub(crate) fn zero(file: &dyn DiskFile, bytes: Range<u64>) -> io::Result<()> {
-    let mut at = bytes.start;
-    while at < bytes.end {
-        let length = (bytes.end - at).min(ZEROS_PER_SYNC);
-        file.write(&vec![0; usize::try_from(length).map_err(io::Error::other)?], at)?;
-        file.sync()?;
-        at += length;
-    }
-    Ok(())
+    write_zeros_with(bytes, STEP_MIN, |zeros, at| file.write(zeros, at), || file.sync())
 }
-
-/// Small, because the syncs of appends wait for all of the disk's queued work.
-const ZEROS_PER_SYNC: u64 = 1 << 20;

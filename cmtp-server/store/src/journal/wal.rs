@@ -14,7 +14,7 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
 
-use crate::files::{allocate, private, write_all_vectored, write_zeros_in_steps};
+use crate::files::{allocate, private, write_all_vectored, write_zeros};
 
 /// The storage under a WAL: a file, or a simulated disk in tests.
 pub(crate) trait LogFile: Send {
@@ -257,7 +257,7 @@ impl Spare {
         let file = private(&mut options).open(&path)?;
         let is_blank = mode == JournalMode::ASYNC && platform::blank(&file, size);
         let step = background_step(old.map_or(0, |old| old.commit_bytes));
-        let created = if is_blank { Ok(()) } else { write_zeros_in_steps(&file, 0..size, step) };
+        let created = if is_blank { Ok(()) } else { write_zeros(&file, 0..size, step) };
         let created = created.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
         if created.is_err() {
             let _gone = fs::remove_file(&path);
