@@ -42,6 +42,9 @@ by_system! {
     /// Allocates `size` bytes that read as zeros, without writing them. Returns whether it has done so.
     fn blank(file: &File, size: u64) -> bool;
 
+    /// Opens `file` again, for reads and writes that bypass the page cache. They must be aligned to sectors.
+    fn open_direct(file: &File) -> io::Result<File>;
+
     /// Hints that these bytes will be read soon.
     fn read_ahead(file: &File, bytes: Range<u64>);
 

@@ -7,9 +7,10 @@ use cmtp_codec::Receipt;
 use cmtp_codec::journal::Commit;
 use cmtp_spec::JournalMode;
 
+use crate::journal::log_file::LogFile;
 use crate::journal::messages::PendingRecord;
 use crate::journal::signer::CommitSigner;
-use crate::journal::wal::{LogFile, Wal};
+use crate::journal::wal::Wal;
 
 /// Signs commits and appends them to the WAL. Uses no threads or channels.
 pub(crate) struct Committer<F> {

@@ -16,7 +16,8 @@ use cmtp_journal::offsets::{self, OFFSETS};
 use cmtp_journal::{Cause, DamagedFile, Item, KeySource, SegmentReader};
 use cmtp_spec::EntryType;
 
-use crate::files::{private, write_all_vectored};
+use crate::files::private;
+use crate::journal::direct::DirectWriter;
 use crate::journal::offsets::{CommitOffsets, SegmentSummary};
 use crate::journal::store::EntryBytes;
 use crate::journal::wal;
@@ -53,52 +54,57 @@ pub(crate) fn write(
 pub(crate) struct RecordsWriter {
     segment: Segment,
     part: TempFile,
+    /// Only auditors read most records. Caching them would evict the index and the values.
+    out: DirectWriter<File>,
     offsets: CommitOffsets,
     /// Bytes written so far. The first `synced` of them are durable.
     size: u64,
     synced: u64,
-    /// Whether the unsynced bytes include a write, whose value may be read soon.
-    has_write: bool,
     record: Vec<u8>,
 }
 
 impl RecordsWriter {
     fn create(dir: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
-        let mut part = TempFile::create(dir, first, RECORDS)?;
-        part.out.write_all(&header(node, first))?;
+        let part = TempFile::create(dir, first, RECORDS)?;
+        let mut out = DirectWriter::new(part.file());
+        out.write(part.file(), &header(node, first))?;
         Ok(Self {
             segment: Segment::new(dir, first),
             part,
+            out,
             offsets: CommitOffsets::default(),
             size: HEADER as u64,
             synced: 0,
-            has_write: false,
             record: Vec::new(),
         })
     }
 
     fn push(&mut self, commit: &Commit) -> io::Result<()> {
-        let mut parts = commit.encode_record_vectored(&mut self.record);
+        let parts = commit.encode_record_vectored(&mut self.record);
         let size: usize = parts.iter().map(|part| part.len()).sum();
         self.offsets.push(commit, self.size);
         self.size += size as u64;
-        write_all_vectored(&mut parts, |parts| self.part.out.write_vectored(parts))?;
-        self.has_write |= commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::OUTCOME);
-        if self.size - self.synced >= wal::background_step(size as u64) {
-            self.part.out.flush()?;
-            self.part.out.get_ref().sync_data()?;
-            if !std::mem::take(&mut self.has_write) {
-                // Only auditors read these bytes. Caching them would evict the index and the
-                // values.
-                platform::uncache(self.part.out.get_ref(), self.synced..self.size);
+        if commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::OUTCOME) {
+            // A write's value may be read soon.
+            self.out.cached_until = self.size;
+        }
+        let file = self.part.file();
+        parts.iter().try_for_each(|part| self.out.write(file, part))?;
+        let written = self.out.written();
+        if written - self.synced >= wal::background_step(size as u64) {
+            file.sync_data()?;
+            if self.out.cached_until <= self.synced {
+                // The file system may have no direct I/O.
+                platform::uncache(file, self.synced..written);
             }
-            self.synced = self.size;
+            self.synced = written;
         }
         Ok(())
     }
 
     /// Gives the file its final name, and returns the offsets of its commits.
-    pub(crate) fn finish(self) -> io::Result<CommitOffsets> {
+    pub(crate) fn finish(mut self) -> io::Result<CommitOffsets> {
+        self.out.flush(self.part.file())?;
         self.part.finish()?;
         write_offsets(&self.segment.dir, self.segment.first, &self.offsets, self.size)?;
         Ok(self.offsets)
@@ -131,10 +137,14 @@ impl TempFile {
         Ok(Self { path, unfinished, out, is_finished: false })
     }
 
+    fn file(&self) -> &File {
+        self.out.get_ref()
+    }
+
     /// Makes the file durable, and gives it its final name.
     fn finish(mut self) -> io::Result<()> {
         self.out.flush()?;
-        self.out.get_ref().sync_all()?;
+        self.file().sync_all()?;
         fs::rename(&self.unfinished, &self.path)?;
         self.is_finished = true;
         sync_parent(&self.path)
@@ -369,5 +379,5 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the journal's records are damaged: {what}"))
 }
 
-/// Write buffer size. A busy node's commits are larger, so they bypass the buffer.
+/// Size of the write buffer for entries and for keys.
 const BUFFER: usize = 32 << 10;

@@ -18,11 +18,13 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use futures::FutureExt;
 
 use super::committer::{CommitError, Committer};
+use super::direct::BLOCK;
+use super::log_file::LogFile;
 use super::messages::PendingRecord;
 use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
-use super::wal::{LogFile, Wal};
+use super::wal::Wal;
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
     check_journal, hide, last_time,
@@ -32,7 +34,13 @@ use crate::node_keys::NodeKeys;
 /// A disk that buffers writes until they are synced. A power cut loses any amount of the buffered
 /// data.
 #[derive(Clone)]
-struct SimulatedDisk(Arc<Mutex<DiskContents>>);
+struct SimulatedDisk(Arc<Mutex<DiskContents>>, Access);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Cached,
+    Direct,
+}
 
 struct DiskContents {
     durable: Vec<u8>,
@@ -40,14 +48,21 @@ struct DiskContents {
     /// If `false`, a sync reports success without making anything durable.
     syncs: bool,
     fails: bool,
+    direct_bytes: usize,
 }
 
 impl SimulatedDisk {
     fn new(node: &NodeKeys) -> Self {
         let mut durable = vec![0; 1 << 20];
         durable[..HEADER].copy_from_slice(&header(&node.public(), 0));
-        let contents = DiskContents { durable, pending: Vec::new(), syncs: true, fails: false };
-        Self(Arc::new(Mutex::new(contents)))
+        let contents = DiskContents {
+            durable,
+            pending: Vec::new(),
+            syncs: true,
+            fails: false,
+            direct_bytes: 0,
+        };
+        Self(Arc::new(Mutex::new(contents)), Access::Cached)
     }
 
     /// Returns the contents after a power cut, if the disk had written `flushed` of the pending
@@ -66,8 +81,18 @@ impl SimulatedDisk {
 
 impl LogFile for SimulatedDisk {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.lock().unwrap().pending.push((offset, bytes.to_vec()));
+        let mut contents = self.0.lock().unwrap();
+        if self.1 == Access::Direct && !bytes.is_empty() {
+            let numbers = [offset as usize, bytes.len(), bytes.as_ptr().addr()];
+            assert_eq!(numbers.map(|it| it % BLOCK), [0; 3]);
+            contents.direct_bytes += bytes.len();
+        }
+        contents.pending.push((offset, bytes.to_vec()));
         Ok(())
+    }
+
+    fn open_direct(&self) -> Option<Self> {
+        Some(Self(Arc::clone(&self.0), Access::Direct))
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -2,7 +2,7 @@
 //! `cmtp-spec/spec/17-journal.md`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -14,46 +14,8 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
 
-use crate::files::{allocate, private, write_all_vectored, write_zeros};
-
-/// The storage under a WAL: a file, or a simulated disk in tests.
-pub(crate) trait LogFile: Send {
-    /// Writes all of `bytes` at `offset`.
-    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Writes all of `parts`, one after the other, at `offset`.
-    fn write_vectored(&self, parts: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.write(&Vec::from_iter(parts.iter().flat_map(|part| part.iter().copied())), offset)
-    }
-    /// Returns once everything written is durable.
-    fn sync(&self) -> io::Result<()>;
-    /// Starts writing these bytes to the disk, without waiting.
-    fn begin_write_back(&self, _bytes: Range<u64>) {}
-}
-
-impl LogFile for File {
-    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
-    }
-
-    fn write_vectored(&self, parts: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
-        if let [whole] = parts {
-            return self.write_all_at(whole, offset);
-        }
-        write_all_vectored(parts, |parts| {
-            let written = rustix::io::pwritev(self, parts, offset)?;
-            offset += written as u64;
-            Ok(written)
-        })
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.sync_data()
-    }
-
-    fn begin_write_back(&self, bytes: Range<u64>) {
-        platform::uncache(self, bytes);
-    }
-}
+use crate::files::{allocate, private, write_zeros};
+use crate::journal::log_file::LogFile;
 
 /// The file that commits are appended to.
 pub(crate) struct Wal<F> {

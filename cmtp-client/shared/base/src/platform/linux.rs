@@ -11,7 +11,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, inotify, syncfs};
+use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate, inotify, open, syncfs};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{
@@ -53,6 +53,12 @@ pub(super) fn blank(file: &File, size: u64) -> bool {
     fallocate(file, FallocateFlags::ZERO_RANGE, 0, size).is_ok()
 }
 
+pub(super) fn open_direct(file: &File) -> io::Result<File> {
+    // A duplicate would share its flags with `file`.
+    let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
+    Ok(open(link_to(file), flags, Mode::empty())?.into())
+}
+
 pub(super) fn read_ahead(file: &File, bytes: Range<u64>) {
     let _hint = fadvise(file, bytes.start, NonZero::new(bytes.end - bytes.start), Advice::WillNeed);
 }
@@ -62,7 +68,11 @@ pub(super) fn uncache(file: &File, bytes: Range<u64>) {
 }
 
 pub(super) fn path_of(file: &File) -> io::Result<PathBuf> {
-    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
+    fs::read_link(link_to(file))
+}
+
+fn link_to(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
 pub(super) fn has_writer(file: &File) -> bool {

@@ -52,6 +52,10 @@ pub(super) const fn blank(_file: &File, _size: u64) -> bool {
     false
 }
 
+pub(super) fn open_direct(_file: &File) -> io::Result<File> {
+    Err(ErrorKind::Unsupported.into())
+}
+
 pub(super) const fn read_ahead(_file: &File, _bytes: Range<u64>) {}
 
 pub(super) const fn uncache(_file: &File, _bytes: Range<u64>) {}
