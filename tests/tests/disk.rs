@@ -73,6 +73,34 @@ async fn cut_power(wrapper: &[&str]) {
     println!("{cuts} power cuts, {} answers: all there", load.received().len());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_commits_survive_a_power_cut() {
+    cut_power_after_large_commits(&[]).await;
+}
+
+/// Large commits bypass the page cache, and reuse WAL files without zeroing them.
+async fn cut_power_after_large_commits(wrapper: &[&str]) {
+    // [JRN-1]
+    let volume = Volume::new(64);
+    let node = Node::start_in(volume.path(), CONFIG, wrapper);
+    let connection = Caller::new(&node).connect().await;
+    let target = cmtp_codec::Fqmn::parse("0xS:echo").unwrap();
+    let mut received = Vec::new();
+    for cut in 0..2 {
+        for size in [150_000, 10, 100_001].repeat(4) {
+            let request = cmtp_client::Request::new(target.clone()).body(vec![b'x'; size]);
+            let answer = connection.call(request).await.unwrap();
+            assert!(answer.is_success(), "{:?}", answer.status());
+            received.push(Receipt::of(&answer));
+        }
+        node.signal("STOP");
+        let left = volume.copy();
+        node.signal("CONT");
+        left.mount();
+        check(&Node::stopped(left.path()), &received, cut);
+    }
+}
+
 /// Writes the start of a commit after the journal's last complete one.
 fn tear(data: &Path, node: &PublicKey) {
     let logs = files(&data.join("journal"), &["wal"]).into_iter();

@@ -39,7 +39,7 @@ pub(super) fn write_zeros_with(
     let mut at = bytes.start;
     while at < bytes.end {
         let end = bytes.end.min(at.saturating_add(step));
-        fill(at..end, &mut write)?;
+        fill_with_zeros(at..end, &mut write)?;
         sync()?;
         at = end;
     }
@@ -47,7 +47,7 @@ pub(super) fn write_zeros_with(
 }
 
 /// Passes the zeros for a range to `write`, each part with its offset.
-pub(super) fn fill(
+pub(super) fn fill_with_zeros(
     bytes: Range<u64>,
     mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {

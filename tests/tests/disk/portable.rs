@@ -6,11 +6,16 @@ use std::process::Command;
 use cmtp_tests::load::{Caller, Receipt, check};
 use cmtp_tests::{Node, OutputExt, Volume, binary};
 
-use super::{CONFIG, cut_power};
+use super::{CONFIG, cut_power, cut_power_after_large_commits};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_a_power_cut() {
     cut_power(&PORTABLE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_commits_survive_a_power_cut() {
+    cut_power_after_large_commits(&PORTABLE).await;
 }
 
 #[tokio::test]

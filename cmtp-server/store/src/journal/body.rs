@@ -2,10 +2,13 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use cmtp_codec::journal::{PREFIX, body_length, framed, repair_commit};
+
+use crate::journal::direct;
 
 /// Reads the body of the commit at byte `at`.
 pub(crate) fn read_body(file: &File, at: u64) -> io::Result<Bytes> {
@@ -22,6 +25,12 @@ pub(crate) fn read_body(file: &File, at: u64) -> io::Result<Bytes> {
     file.read_exact_at(&mut bytes, at)?;
     let body = framed(&bytes, 0).ok_or_else(damaged)?;
     Ok(Bytes::from(bytes).slice(body))
+}
+
+/// Reads the body of an intact commit from a file that was opened for direct I/O.
+pub(crate) fn read_uncached_body(file: &File, commit: &Range<u64>) -> Option<Bytes> {
+    let bytes = direct::read(file, commit)?;
+    Some(bytes.slice(framed(&bytes, 0)?))
 }
 
 /// [JRN-7] Reads the body of the commit at byte `at` of a WAL file, if that commit has one flipped bit.

@@ -19,6 +19,7 @@ use crate::journal::mover::{Mover, MoverTask};
 use crate::journal::recovery::RecoveredJournal;
 use crate::journal::reserve::Reserve;
 use crate::journal::signer::CommitSigner;
+use crate::journal::wal::FullWal;
 use crate::journal::writer::Writer;
 use crate::journal::{Journal, JournalConfig};
 use crate::node_keys::NodeKeys;
@@ -86,7 +87,7 @@ impl Journal {
         let (mover, mover_thread) = mover.start();
         for first in full {
             // The mover runs as long as its sender exists.
-            let _running = mover.send(MoverTask::Move(first));
+            let _running = mover.send(MoverTask::Move(FullWal { first, uncached: Vec::new() }));
         }
         let committer = Committer {
             wal,
@@ -115,7 +116,6 @@ impl Journal {
             index: Arc::clone(&config.index),
             derive_rows: config.derive_rows,
             mover,
-            spare_requested: false,
             spare,
             reserve,
             failed,

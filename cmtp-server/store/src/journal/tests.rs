@@ -13,7 +13,7 @@ use cmtp_codec::journal::{
 };
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
-use cmtp_journal::files;
+use cmtp_journal::{WalFile, files};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use futures::FutureExt;
 
@@ -24,7 +24,7 @@ use super::messages::PendingRecord;
 use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
-use super::wal::Wal;
+use super::wal::{Fill, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
     check_journal, hide, last_time,
@@ -188,6 +188,81 @@ fn acknowledged_entries_survive_a_power_cut() {
     assert_eq!(scanned.commits.len(), 21);
     let times: Vec<_> = scanned.commits.iter().map(|(commit, _)| commit.time).collect();
     assert!(times.is_sorted(), "entry times never decrease: {times:?}");
+}
+
+fn large_draft(number: u64, length: usize) -> PendingRecord {
+    let small = draft(number);
+    let hidden = hide(b"cores", &vec![7; length], &small.entry.seal).unwrap();
+    PendingRecord { hidden, ..small }
+}
+
+#[test]
+fn a_torn_large_commit_damages_no_earlier_one() {
+    // [JRN-1] [JRN-7]
+    let key = key();
+    for is_zeroed in [false, true] {
+        let disk = SimulatedDisk::new(&key);
+        let mut committer = committer(&disk, &key);
+        if is_zeroed {
+            committer.wal.set_zeroed();
+        }
+        let mut acknowledged = Vec::new();
+        for (number, length) in (0..).zip([140_001, 100, 131_072, 150_000, 5_000]) {
+            let record = large_draft(number, length);
+            let seal = record.entry.seal;
+            let (mut commit, _) = committer.prepare(JournalMode::WAL, vec![record], 1);
+            let at = committer.append(&mut commit).unwrap();
+            // The writes may then reach the disk in any order without harm.
+            assert!(disk.0.lock().unwrap().pending.iter().all(|(offset, _)| *offset >= at));
+            for flushed in [1, length / 2, length] {
+                let scanned = scan(&disk.after_power_cut(flushed), &key.public(), 0).unwrap();
+                assert_eq!(seals(&scanned.commits), acknowledged, "{flushed} of {length}");
+            }
+            committer.wal.sync().unwrap();
+            acknowledged.push(seal);
+        }
+        let scanned = scan(&disk.after_power_cut(0), &key.public(), 0).unwrap();
+        assert_eq!((seals(&scanned.commits), scanned.torn), (acknowledged, false));
+        let direct = disk.0.lock().unwrap().direct_bytes;
+        assert!(if is_zeroed { direct == 0 } else { direct > 390_000 }, "{direct}");
+    }
+}
+
+#[test]
+fn only_small_commits_ask_for_a_zeroed_spare() {
+    let key = key();
+    let mut committer = committer(&SimulatedDisk::new(&key), &key);
+    let mut requests = |length: usize| {
+        let commit = |number: u64| {
+            let records = vec![large_draft(number, length)];
+            let (mut commit, _) = committer.prepare(JournalMode::WAL, records, 1);
+            committer.commit(&mut commit).unwrap();
+            committer.wal.request_spare(commit.mode)
+        };
+        Vec::from_iter((0..4).filter_map(commit))
+    };
+    assert_eq!(requests(200_000), [Fill::Blank]);
+    assert_eq!(requests(100), [Fill::Zeros]);
+}
+
+#[tokio::test]
+async fn large_and_small_commits_are_moved_and_read_beside_the_writer() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = JournalConfig { segment_bytes: 2 << 20, ..config(dir.path()) };
+    let (journal, _) = Journal::open(&config, key(), |_| {}).unwrap();
+    let mut recorded = Vec::new();
+    for (number, length) in (0..12).zip([1_100_001, 100, 300_000].repeat(4)) {
+        let note = Draft::note(EntryType::CONFIG, &vec![number; length]).unwrap();
+        recorded.push(note.seal);
+        journal.record(note).await.unwrap();
+        // This also caches the zeros that the next direct write replaces.
+        let first = *journal.store.files_from(0).last().unwrap();
+        let scanned = WalFile::read(dir.path(), &key().public(), first).unwrap().scanned.unwrap();
+        assert_eq!(seals(&scanned.commits), recorded[first as usize..]);
+    }
+    drop(journal);
+    let (_journal, report, seals) = open(dir.path());
+    assert_eq!((seals, report.torn), (recorded, false));
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! One file of the write-ahead log (WAL): a header followed by commits. See
 //! `cmtp-spec/spec/17-journal.md`.
+//!
+//! Small commits overwrite a file of zeros, through the page cache. Large ones go directly to a file that is only
+//! preallocated. [`Fill`] has the reasons.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -14,7 +17,8 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
 
-use crate::files::{allocate, private, write_zeros};
+use crate::files::{allocate, fill_with_zeros, private, write_zeros};
+use crate::journal::direct::{BLOCK, DirectWriter};
 use crate::journal::log_file::LogFile;
 
 /// The file that commits are appended to.
@@ -31,10 +35,26 @@ pub(crate) struct Wal<F> {
     /// Number of commits of mode `wal` written to space that may be only preallocated, or `None` if
     /// the file was filled with zeros.
     slow_commits: Option<u64>,
+    /// Number of commits appended since the file was opened.
+    commits: u64,
+    /// The last request for the next file.
+    requested: Option<Fill>,
     /// Whether the file counts as full, regardless of its free space.
     is_closed: bool,
     /// The encoding buffer. It is reused, because allocating costs more than encoding.
     buffer: Vec<u8>,
+    /// `None` until the first large commit.
+    direct: Option<DirectWriter<F>>,
+    /// The commits that have bypassed the page cache.
+    uncached: Vec<Range<u64>>,
+}
+
+/// A WAL file that takes no more commits.
+pub(crate) struct FullWal {
+    /// Index of its first entry.
+    pub(crate) first: u64,
+    /// The commits that are known not to be in the page cache, in ascending order.
+    pub(crate) uncached: Vec<Range<u64>>,
 }
 
 impl<F: LogFile> Wal<F> {
@@ -47,8 +67,12 @@ impl<F: LogFile> Wal<F> {
             size,
             hinted: end,
             slow_commits: Some(0),
+            commits: 0,
+            requested: None,
             is_closed: false,
             buffer: Vec::new(),
+            direct: None,
+            uncached: Vec::new(),
         }
     }
 
@@ -59,7 +83,28 @@ impl<F: LogFile> Wal<F> {
 
     /// Returns whether there were enough slow syncs that switching to a zeroed [`Spare`] pays off.
     pub(crate) fn is_slow(&self) -> bool {
-        self.slow_commits >= Some(SLOW_COMMITS)
+        self.slow_commits >= Some(SLOW_COMMITS) && self.commit_bytes() < LARGE
+    }
+
+    /// Returns the kind of [`Spare`] to prepare after a commit of `mode`, if that is due and was not requested yet.
+    pub(crate) fn request_spare(&mut self, mode: JournalMode) -> Option<Fill> {
+        let wanted = Some(Fill::for_commits(mode, self.commit_bytes()));
+        let is_due = self.end > self.size / 2 || self.is_slow();
+        if !is_due || wanted <= self.requested {
+            return None;
+        }
+        self.requested = wanted;
+        wanted
+    }
+
+    /// Returns about the mean size of a commit.
+    fn commit_bytes(&self) -> u64 {
+        self.end / self.commits.max(1)
+    }
+
+    /// Closes the file, which starts at entry `first`.
+    pub(crate) fn into_full(self, first: u64) -> FullWal {
+        FullWal { first, uncached: self.uncached }
     }
 
     /// Marks the file as full.
@@ -91,9 +136,19 @@ impl<F: LogFile> Wal<F> {
         commit.durable = self.durable;
         let mut parts = commit.encode_vectored(&mut self.buffer);
         let size: usize = parts.iter().map(|part| part.len()).sum();
-        self.file.write_vectored(&mut parts, self.end)?;
         let start = self.end;
+        // A zeroed file is in the page cache already. A direct write blocks, which pays off only before a sync.
+        if size as u64 >= LARGE && commit.mode == JournalMode::WAL && self.slow_commits.is_some() {
+            let direct = self.direct.get_or_insert_with(|| DirectWriter::new(&self.file));
+            direct.seek(start);
+            parts.iter().try_for_each(|part| direct.write(&self.file, part))?;
+            direct.flush(&self.file)?;
+            self.uncached.push(start..direct.written());
+        } else {
+            self.file.write_vectored(&mut parts, start)?;
+        }
         self.end += size as u64;
+        self.commits += 1;
         if let Some(commits) = &mut self.slow_commits {
             *commits += u64::from(commit.mode == JournalMode::WAL);
         }
@@ -119,11 +174,6 @@ impl<F: LogFile> Wal<F> {
             self.hinted = self.end;
         }
         Ok(())
-    }
-
-    /// Returns whether more than half of the capacity is used.
-    pub(crate) const fn is_half_full(&self) -> bool {
-        self.end > self.size / 2
     }
 
     /// Returns whether any appended commit is not yet durable.
@@ -169,13 +219,6 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
 
 /// The next WAL file, prepared in advance because creating one takes longer than a caller should
 /// wait.
-///
-/// For mode `wal`, a spare is filled with zeros, whereas a file created on demand is only
-/// preallocated. Syncing overwritten blocks needs no update of file system metadata. It takes about
-/// half as long, and does not wait for a kernel worker, which can be queued after a busy thread for
-/// a whole tick.
-///
-/// In mode `async`, no request waits for a sync, and the zeros would be a third of all disk writes.
 #[derive(Debug)]
 pub(crate) struct Spare {
     file: File,
@@ -185,12 +228,32 @@ pub(crate) struct Spare {
     pub(crate) is_zeroed: bool,
 }
 
+/// The preparation of a [`Spare`], which reads as zeros in either case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fill {
+    /// Only preallocated, like a file that is created on demand. Zeros would be a third of all disk writes, and
+    /// gain little if syncs are rare, or if no request waits for them.
+    Blank,
+    /// Overwritten with zeros. A sync then needs no update of file system metadata. It takes about half as long, and
+    /// does not wait for a kernel worker, which can be queued after a busy thread for a whole tick.
+    Zeros,
+}
+
+impl Fill {
+    /// Returns the fill for commits of this mode and mean size.
+    pub(crate) fn for_commits(mode: JournalMode, commit_bytes: u64) -> Self {
+        if mode != JournalMode::ASYNC && commit_bytes < LARGE { Self::Zeros } else { Self::Blank }
+    }
+}
+
 /// A WAL file that has been moved.
 #[derive(Clone, Copy)]
 pub(crate) struct OldFile<'a> {
     pub(crate) path: &'a Path,
     /// The mean size of its commits.
     pub(crate) commit_bytes: u64,
+    /// Ranges with keys, which are overwritten even for a blank spare.
+    pub(crate) keys: &'a [Range<u64>],
 }
 
 impl Spare {
@@ -200,7 +263,7 @@ impl Spare {
         dir: &Path,
         size: u64,
         old: Option<OldFile<'_>>,
-        mode: JournalMode,
+        fill: Fill,
     ) -> io::Result<Option<Self>> {
         let disk = rustix::fs::statvfs(dir)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < size.saturating_mul(SPARE_SHARE) {
@@ -217,14 +280,23 @@ impl Spare {
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true);
         let file = private(&mut options).open(&path)?;
-        let is_blank = mode == JournalMode::ASYNC && platform::blank(&file, size);
+        Self { file, path, size, is_zeroed: false }.prepare(old, fill).map(Some)
+    }
+
+    /// Fills the file, which was `old` if given. Removes it if that fails.
+    pub(crate) fn prepare(self, old: Option<OldFile<'_>>, fill: Fill) -> io::Result<Self> {
+        let Self { file, path, size, .. } = self;
+        // [ERA-3] Blanking leaves the old bytes on the disk.
+        let is_blank = fill == Fill::Blank
+            && old.is_none_or(|old| overwrite_blocks(&file, old.keys).is_ok())
+            && platform::blank(&file, size);
         let step = background_step(old.map_or(0, |old| old.commit_bytes));
-        let created = if is_blank { Ok(()) } else { write_zeros(&file, 0..size, step) };
-        let created = created.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
-        if created.is_err() {
+        let filled = if is_blank { Ok(()) } else { write_zeros(&file, 0..size, step) };
+        let filled = filled.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
+        if filled.is_err() {
             let _gone = fs::remove_file(&path);
         }
-        created.map(|()| Some(Self { file, path, size, is_zeroed: !is_blank }))
+        filled.map(|()| Self { file, path, size, is_zeroed: !is_blank })
     }
 
     /// Opens an existing file as a spare.
@@ -242,6 +314,16 @@ impl Spare {
         sync_parent(path)?;
         Ok(self.file)
     }
+}
+
+/// Durably writes zeros to each block that overlaps one of `ranges`. A part of a block would first be read.
+fn overwrite_blocks(file: &File, ranges: &[Range<u64>]) -> io::Result<()> {
+    let block = BLOCK as u64;
+    for range in ranges {
+        let blocks = range.start - range.start % block..range.end.next_multiple_of(block);
+        fill_with_zeros(blocks, |zeros, at| file.write_all_at(zeros, at))?;
+    }
+    file.sync_data()
 }
 
 /// Returns the bytes that background work syncs at a time, beside commits of `commit_bytes`.
@@ -262,5 +344,7 @@ const BUFFER: usize = 1 << 20;
 const WRITE_BACK: u64 = 4 << 20;
 /// Number of slow syncs that cost about as much time as zeroing a WAL file.
 const SLOW_COMMITS: u64 = 512;
+/// The size from which a commit counts as large. [`SLOW_COMMITS`] of them fill a file of the default size.
+const LARGE: u64 = 128 << 10;
 /// A spare may use at most 1/`SPARE_SHARE` of the free disk space.
 const SPARE_SHARE: u64 = 16;

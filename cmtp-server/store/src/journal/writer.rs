@@ -2,11 +2,11 @@
 //! acknowledges them.
 
 use std::fs::File;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use cmtp_codec::Receipt;
 use cmtp_codec::journal::{ALIGN, Commit, HEADER, PREFIX};
@@ -48,8 +48,6 @@ pub(crate) struct Writer {
     pub(crate) index: Arc<Index>,
     pub(crate) derive_rows: DeriveRows,
     pub(crate) mover: Sender<MoverTask>,
-    /// Whether a spare file was requested since the current WAL file was started.
-    pub(crate) spare_requested: bool,
     pub(crate) spare: Arc<Mutex<Option<Spare>>>,
     pub(crate) reserve: Reserve,
     pub(crate) failed: watch::Sender<Option<String>>,
@@ -278,10 +276,9 @@ impl Writer {
     /// spare is ready.
     fn prepare_next_wal(&mut self, mode: JournalMode) {
         let wal = &mut self.committer.wal;
-        if !self.spare_requested && (wal.is_half_full() || wal.is_slow()) {
-            self.spare_requested = true;
+        if let Some(fill) = wal.request_spare(mode) {
             // The mover outlives the writer.
-            let _running = self.mover.send(MoverTask::MakeSpare(mode));
+            let _running = self.mover.send(MoverTask::MakeSpare(fill));
         }
         if wal.is_slow() && self.spare.lock().as_ref().is_some_and(|spare| spare.is_zeroed) {
             wal.close_early();
@@ -377,13 +374,12 @@ impl Writer {
                 },
             };
         self.store.add_wal(first, file.try_clone()?, Vec::new());
-        self.committer.wal = Wal::new(file, HEADER as u64, capacity);
+        let old = mem::replace(&mut self.committer.wal, Wal::new(file, HEADER as u64, capacity));
         if is_zeroed {
             self.committer.wal.set_zeroed();
         }
         // The mover outlives the writer.
-        let _running = self.mover.send(MoverTask::Move(self.wal_first));
-        self.spare_requested = false;
+        let _running = self.mover.send(MoverTask::Move(old.into_full(self.wal_first)));
         self.wal_first = first;
         Ok(())
     }

@@ -2,13 +2,15 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use cmtp_codec::journal::{Broken, Commit, Damage, Hidden, Record};
 use cmtp_journal::{Cause, DamagedFile, Gap, Item, Remains, SegmentReader};
 
 use crate::descriptors;
-use crate::journal::body::{read_body, read_repaired_body};
+use crate::journal::body::{read_body, read_repaired_body, read_uncached_body};
+use crate::journal::log_file::LogFile;
 use crate::journal::store::pruned::{is_pruned, pruned, unless_pruned};
 use crate::journal::store::{CommitLocation, JournalFile, JournalStore, missing};
 use crate::journal::survey::damaged_key;
@@ -86,13 +88,31 @@ impl JournalStore {
 
     /// Lazily reads the file that starts at entry `first`, starting with the commit that holds entry `from`.
     pub(crate) fn items_of(self: &Arc<Self>, first: u64, from: u64) -> io::Result<Items> {
+        self.items_with(first, from, Vec::new())
+    }
+
+    /// Like [`Self::items_of`], but bypasses the page cache for these commits of a WAL file, in ascending order.
+    pub(crate) fn items_with(
+        self: &Arc<Self>,
+        first: u64,
+        from: u64,
+        uncached: Vec<Range<u64>>,
+    ) -> io::Result<Items> {
         let store = Arc::clone(self);
         let file = self.files.read().get(&first).cloned();
         let segment = match file.ok_or_else(|| missing(first))? {
             JournalFile::Segment(segment) => segment,
             JournalFile::Wal(log, commits) => {
                 let skipped = commits.partition_point(|(it, _)| *it <= from).saturating_sub(1);
+                let direct = if uncached.is_empty() { None } else { log.open_direct() };
+                let read_uncached = move |at: u64| {
+                    let found = uncached.binary_search_by_key(&at, |it| it.start).ok()?;
+                    Commit::decode(read_uncached_body(direct.as_ref()?, &uncached[found])?)
+                };
                 return Ok(Box::new(commits.into_iter().skip(skipped).map(move |(index, at)| {
+                    if let Some(commit) = read_uncached(at) {
+                        return Ok(Item::Commit(commit));
+                    }
                     let commit = read_wal(&log, at).map_err(|it| name_wal(it, first, index, at));
                     commit.inspect_err(|error| store.set_unreadable(index, error)).map(Item::Commit)
                 })));

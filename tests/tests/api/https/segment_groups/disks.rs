@@ -66,7 +66,7 @@ fn a_crash_in_a_group_loses_no_byte_that_the_client_got() {
     // [JRN-1] [JRN-6]
     let mut public = Public::new("");
     for line in ["GET /file", "POST /report"] {
-        for call in ["pwritev", "fdatasync"] {
+        for call in ["pwrite64,pwritev", "fdatasync"] {
             until_in_group(&format!("a kill at {call}"), || {
                 let node = &public.scene.node;
                 let kill = KillPoint::arm(node.id(), call, NTH as u32, &wal_files(node));
