@@ -42,7 +42,12 @@ impl Recorder {
 
     /// Appends a layer. Call [`Recorder::head`] next.
     pub(crate) fn link(&mut self, link: &Link) {
-        self.masking.masked(link).as_ref().unwrap_or(link).encode(&mut self.bytes);
+        let masked = self.masking.masked(link);
+        let link = masked.as_ref().unwrap_or(link);
+        // A growing buffer would copy a large body several times. The eighth is for the frames around and after it.
+        let body = link.layer().and_then(Layer::data).map_or(0, Bytes::len);
+        self.bytes.reserve(body + body / 8);
+        link.encode(&mut self.bytes);
     }
 
     /// Records the hash of the latest layer.
@@ -80,3 +85,26 @@ impl Recorder {
 
 /// Initial size of the buffer in bytes, enough for a typical exchange.
 const CAPACITY: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use cmtp_codec::{PublicKey, Salt};
+    use cmtp_spec::Step;
+
+    use super::*;
+
+    #[test]
+    fn a_large_body_gets_its_buffer_at_once() {
+        let layer = |length: usize| {
+            Layer::new(Step::SERVE, PublicKey([1; 32]), 0, Salt([2; 16]))
+                .with_body(Salt([3; 16]), vec![0; length])
+        };
+        let length = 1_100_000;
+        let mut recorder = Recorder::new(&layer(0));
+        recorder.link(&Link::Layer(layer(length)));
+        let capacity = recorder.bytes.capacity();
+        recorder.link(&Link::Layer(layer(CAPACITY)));
+        assert!(capacity < length + length / 4);
+        assert_eq!(recorder.bytes.capacity(), capacity);
+    }
+}
