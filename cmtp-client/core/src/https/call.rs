@@ -32,6 +32,9 @@ pub struct HttpsRequest {
     /// The longest wait for the response's head, and for each further byte up to its first seal. An upload gets
     /// another second for each 8 KiB.
     pub patience: Option<Duration>,
+    /// Whether the response comes with the bytes of its proof's file, which copy both bodies. It is verified either
+    /// way. The default is `true`.
+    pub is_recorded: bool,
 }
 
 /// The response to a call. Exhaustive, because a response either has a proof or has none.
@@ -58,7 +61,14 @@ pub struct UnprovedResponse {
 impl HttpsRequest {
     /// Creates a request without headers or a body.
     pub fn new(method: Method, url: HttpsUrl) -> Self {
-        Self { method, url, headers: HeaderMap::new(), body: Bytes::new(), patience: None }
+        Self {
+            method,
+            url,
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            patience: None,
+            is_recorded: true,
+        }
     }
 }
 

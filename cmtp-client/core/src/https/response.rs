@@ -44,7 +44,7 @@ pub struct ProvedPart {
     pub seal: Seal,
     /// Whether it is the last part.
     pub is_final: bool,
-    /// The next bytes of the proof's file.
+    /// The next bytes of the proof's file. Empty without [`HttpsRequest::is_recorded`].
     pub stored: Bytes,
 }
 
@@ -53,7 +53,9 @@ struct PartReader {
     node: HttpsNode,
     response: reqwest::Response,
     verifier: InlineVerifier,
+    is_recorded: bool,
     recorder: Option<Recorder>,
+    has_first_seal: bool,
     /// The objection of another key list to the first seal.
     conflict: Option<BadProof>,
 }
@@ -67,7 +69,15 @@ impl ProvedResponse {
         token: &[u8; 16],
         sent_at: u64,
     ) -> Result<Self, HttpsError> {
-        let mut reader = PartReader { node, response, verifier, recorder: None, conflict: None };
+        let mut reader = PartReader {
+            node,
+            response,
+            verifier,
+            is_recorded: request.is_recorded,
+            recorder: None,
+            has_first_seal: false,
+            conflict: None,
+        };
         let first = reader.next(request.patience).await?.ok_or(BadProof::Process)?;
         let layers = || first.links.iter().filter_map(Link::layer);
         let origin = layers().next().ok_or(BadProof::Process)?.clone();
@@ -209,7 +219,7 @@ impl PartReader {
         let lists = &self.node.0.key_lists;
         let own = self.verifier.keys();
         let objection = own.and_then(|own| lists.objection(seal, own));
-        if self.recorder.is_some() {
+        if std::mem::replace(&mut self.has_first_seal, true) {
             return objection.filter(|_| self.conflict.is_none()).map_or(Ok(()), Err);
         }
         if objection.is_some() || lists.outdated.read().is_some() {
@@ -220,7 +230,9 @@ impl PartReader {
     }
 
     fn record(&mut self, SealedLayers { links, seal, is_final, .. }: SealedLayers) -> ProvedPart {
-        if let (None, Some((Link::Layer(origin), _))) = (&self.recorder, links.first()) {
+        if let (None, Some((Link::Layer(origin), _))) = (&self.recorder, links.first())
+            && self.is_recorded
+        {
             self.recorder = Some(Recorder::new(origin));
         }
         let stored = self.recorder.as_mut().map(|recorder| {

@@ -99,9 +99,16 @@ async fn the_library_returns_the_response_to_another_request_only_as_evidence() 
     let mut options = HttpsOptions::default();
     (options.token, options.pin) = (Some(public.key.clone()), public.scene.node.did.parse().ok());
     let node = HttpsNode::open(&url, options).await.unwrap();
-    let result = node.call(HttpsRequest::new(Method::GET, url)).await;
+    let mut request = HttpsRequest::new(Method::GET, url);
+    let result = node.call(request.clone()).await;
     let Err(HttpsError::Unusable { mut evidence, .. }) = result else { panic!("{result:?}") };
     assert_has(&cmtp_tests::text(&evidence.next().await.unwrap().unwrap().stored), &["/orders/8"]);
+
+    // A call that is not recorded copies nothing, and is compared all the same.
+    request.is_recorded = false;
+    let result = node.call(request).await;
+    let Err(HttpsError::Unusable { mut evidence, .. }) = result else { panic!("{result:?}") };
+    assert!(evidence.next().await.unwrap().unwrap().stored.is_empty());
 }
 
 #[test]

@@ -148,7 +148,12 @@ impl Call {
                 .append(HeaderName::try_from(name)?, HeaderValue::from_bytes(&field.value)?);
         }
         request.body = self.body()?.unwrap_or_default().into();
+        request.is_recorded = self.needs_proof();
         Ok(request)
+    }
+
+    fn needs_proof(&self) -> bool {
+        self.needs_layers() || self.save.is_some()
     }
 
     /// Prints each part once it is sealed.
@@ -158,7 +163,7 @@ impl Call {
         read: &mut Read,
         stored: &mut Recording,
     ) -> Outcome<Result<(), HttpsError>> {
-        let is_kept = self.needs_layers() || self.save.is_some();
+        let is_kept = self.needs_proof();
         let mut out = BodyOut::new();
         let result = loop {
             let part = match response.next().await {
