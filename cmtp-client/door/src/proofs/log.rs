@@ -5,9 +5,11 @@
 //! log is then removed. After a crash, the next door restores the files from it.
 //!
 //! A record is a length (4 bytes, big-endian), the SHA-256 of the rest, a message id and a proof.
+//! Zeros may follow the last one.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -27,6 +29,8 @@ pub(super) struct Log {
     /// The proofs in the log, and their total size in bytes.
     ids: Vec<Uuid>,
     size: usize,
+    /// The end of the zeros after the records.
+    zeroed: usize,
     first_write: Option<Instant>,
 }
 
@@ -38,7 +42,11 @@ impl Log {
         let path = directory.path().join(format!("{PREFIX}{}", Uuid::now_v7()));
         let file = file.persist(&path)?;
         directory.sync()?;
-        Ok(Self { path, file, ids: Vec::new(), size: 0, first_write: None })
+        Ok(Self::new(path, file))
+    }
+
+    const fn new(path: PathBuf, file: File) -> Self {
+        Self { path, file, ids: Vec::new(), size: 0, zeroed: 0, first_write: None }
     }
 
     /// Lists the logs in `directory` that have proofs.
@@ -65,8 +73,7 @@ impl Log {
             if file.try_lock().is_err() {
                 continue;
             }
-            let mut log =
-                Self { path: entry.path(), file, ids: Vec::new(), size: 0, first_write: None };
+            let mut log = Self::new(entry.path(), file);
             log.replay(directory.path())?;
             log.retire(directory)?;
         }
@@ -86,9 +93,15 @@ impl Log {
             records.put_slice(&content);
             self.ids.push(id);
         }
+        let start = self.size as u64;
         self.size += records.len();
+        // A sync within the file's length writes only data, so it waits for the disk once instead of twice.
+        if self.size > self.zeroed && (1..ZEROS / 8).contains(&records.len()) {
+            records.resize(records.len() + ZEROS, 0);
+            self.zeroed = self.size + ZEROS;
+        }
         self.first_write.get_or_insert_with(Instant::now);
-        self.file.write_all(&records)
+        self.file.write_all_at(&records, start)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -152,3 +165,38 @@ const PREFIX: &str = ".cmtp-log-";
 /// Size in bytes and age at which a log is replaced.
 const SIZE_MAX: usize = 16 << 20;
 const AGE_MAX: Duration = Duration::from_secs(30);
+/// The bytes by which a small batch extends the file: room for about 50 usual proofs.
+const ZEROS: usize = 128 << 10;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+    use crate::proofs::ProofLimits;
+
+    #[test]
+    fn few_small_proofs_change_the_length_and_all_are_recovered() {
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path();
+        let directory = Directory::create(path.into(), ProofLimits::default(), |_| {}).unwrap();
+        let proof = |number: u8| vec![number; if number == 60 { 2 * ZEROS } else { 2500 }];
+        let id = |number: u8| Uuid::from_u128(number.into());
+        let mut log = Log::create(&directory).unwrap();
+        let mut lengths = HashSet::new();
+        for number in 0..100 {
+            log.append(std::iter::once((id(number), &proof(number)[..]))).unwrap();
+            lengths.insert(log.file.metadata().unwrap().len());
+        }
+        assert_eq!(lengths.len(), 4);
+
+        drop(log);
+        Log::recover(&directory).unwrap();
+        assert_eq!(fs::read_dir(path).unwrap().count(), 100);
+        for number in 0..100 {
+            let stored = fs::read(path.join(ProofFile::name(id(number), true))).unwrap();
+            assert_eq!(stored, proof(number));
+        }
+    }
+}
