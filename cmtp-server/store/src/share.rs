@@ -9,6 +9,7 @@ pub mod pool;
 pub mod response;
 pub mod routes;
 pub mod seals;
+pub mod streams;
 pub mod window;
 
 /// Whether a holder of `held` units may acquire `wanted` more of the `free` ones.

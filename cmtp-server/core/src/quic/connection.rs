@@ -144,7 +144,7 @@ pub async fn serve(
         for (send, recv) in iter::once(first).chain(more).take(left) {
             left -= 1;
             if streams.take(u64::from(VarInt::from(send.id()))) {
-                state.stream_opened();
+                state.stream_opened(&pipeline.limits);
                 let stream =
                     RequestStream { send, recv, exchange: pipeline.traffic.exchanges.token() };
                 // Allocate first, so that the future is built in place and not moved.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_codec::PublicKey;
 use cmtp_server_store::share::connection::ConnectionMemory;
+use cmtp_server_store::share::streams::StreamShare;
 use cmtp_spec::{CloseCode, binding, limits};
 use parking_lot::Mutex;
 use quinn::{Connection, SendStream, VarInt};
@@ -24,7 +25,7 @@ use crate::transport::Transport;
 pub(crate) struct ConnectionState {
     pub(crate) credentials: Credentials,
     connection: Connection,
-    _counted: Arc<()>,
+    streams: StreamShare,
     /// Memory for incomplete request heads.
     pub(crate) heads: ConnectionMemory,
     pub(crate) stops: Arc<Stops>,
@@ -72,7 +73,7 @@ impl ConnectionState {
         credentials.transport = Some(transport);
         credentials.peer = peer;
         Some(Self {
-            _counted: credentials.account.add_connection(),
+            streams: StreamShare::new(&credentials.account),
             credentials,
             connection,
             heads: ConnectionMemory::new(limits.head_memory_max),
@@ -116,8 +117,11 @@ impl ConnectionState {
 
     /// Registers a new request stream. [`ConnectionState::sent`], [`ConnectionState::stream_ended`]
     /// or [`ConnectionState::stream_failed`] must follow.
-    pub(crate) fn stream_opened(&self) {
+    pub(crate) fn stream_opened(&self, limits: &Limits) {
         self.outbox.begin();
+        if self.streams.count(limits.request_streams) {
+            self.update_stream_limit(limits);
+        }
     }
 
     /// Records a request stream that ended without a response, through no fault of the peer.
@@ -145,6 +149,7 @@ impl ConnectionState {
     ///
     /// Returns whether any stream is still open.
     pub(crate) fn sweep(&self, limits: &Limits) -> bool {
+        self.streams.start_period();
         self.update_stream_limit(limits);
         let (deliveries, is_busy) = self.outbox.sweep(limits.answer_timeout);
         self.count(deliveries);
@@ -185,12 +190,9 @@ impl ConnectionState {
         if self.credentials.is_shared() {
             self.connection.set_max_concurrent_bi_streams(window(limits::DOOR_STREAMS));
         } else if *self.accepted.borrow() {
-            let account = &self.credentials.account;
-            let connections = account.connections();
-            let shares = if account.is_alone() { connections } else { 2 * connections };
             let waiting = self.waiting.load(Ordering::Relaxed);
             let calls = Arc::strong_count(&self.duplex_calls) as u64 - 1;
-            let share = stream_limit(limits.request_streams, shares, waiting.saturating_sub(calls));
+            let share = self.streams.limit(limits.request_streams, waiting.saturating_sub(calls));
             // quinn announces a new limit only once it has grown by an eighth.
             let streams = share + calls + calls.div_ceil(7);
             self.connection.set_max_concurrent_bi_streams(window(streams));
@@ -208,32 +210,7 @@ impl ConnectionState {
     }
 }
 
-/// [LIM-13] Connections from one address MUST share one stream limit. Waiting requests are extra.
-fn stream_limit(max: u64, shares: u64, waiting: u64) -> u64 {
-    ((max / shares).max(1) + waiting).min(max)
-}
-
 /// Converts a window size for QUIC. All of the node's windows are below 2^32.
 pub fn window(bytes: u64) -> VarInt {
     VarInt::from_u64(bytes).unwrap_or(VarInt::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_of_an_address_share_its_streams() {
-        // [LIM-13]
-        let table = [
-            ((256, 1, 0), 256),
-            ((256, 2, 0), 128),
-            ((256, 512, 0), 1),
-            ((256, 512, 3), 4),
-            ((256, 2, 200), 256),
-        ];
-        for ((max, shares, waiting), streams) in table {
-            assert_eq!(stream_limit(max, shares, waiting), streams, "{shares}, {waiting}");
-        }
-    }
 }

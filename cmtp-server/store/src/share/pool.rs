@@ -39,7 +39,9 @@ pub struct Account {
     /// Number of connected addresses.
     connected: Arc<AtomicU64>,
     /// Each QUIC connection of the address holds a reference.
-    connections: Arc<()>,
+    pub(super) connections: Arc<()>,
+    /// The same for each busy one.
+    pub(super) busy_connections: Arc<()>,
     pub offload: Offload,
     /// Held by the one stream of this address that is queued to read the journal, so that addresses
     /// take turns.
@@ -121,6 +123,7 @@ impl Account {
             held: Default::default(),
             connected,
             connections: Default::default(),
+            busy_connections: Default::default(),
             offload: Default::default(),
             read_turn: Default::default(),
             seals: Default::default(),
@@ -130,15 +133,6 @@ impl Account {
     /// Whether no other address is connected.
     pub fn is_alone(&self) -> bool {
         self.connected.load(Ordering::Relaxed) == 1
-    }
-
-    /// Counts a connection, for as long as it holds the result.
-    pub fn add_connection(&self) -> Arc<()> {
-        Arc::clone(&self.connections)
-    }
-
-    pub fn connections(&self) -> u64 {
-        Arc::strong_count(&self.connections) as u64 - 1
     }
 
     pub const fn address(&self) -> IpAddr {
