@@ -131,6 +131,10 @@ impl Stream<'_, '_> {
             // Each pause takes a write to end, which bounds these seals.
             if !source.take_pause() && !is_first && !is_full {
                 pace.charge(clock::monotonic());
+                // Only the node's channels mark pauses, and each of their lines has cost a write.
+                if source.marks_pauses {
+                    pace.note_lines(&body);
+                }
             }
             // The first segment has a commit of its own, because the later entries name its index.
             if let Some(memory) = group_budget

@@ -16,6 +16,8 @@ pub struct SealPace {
     account: Option<Arc<Account>>,
     is_door: bool,
     sealed: u64,
+    /// Whether the stream's own allowance has delayed the last seal.
+    has_waited: bool,
 }
 
 impl SealPace {
@@ -25,8 +27,9 @@ impl SealPace {
     }
 
     /// Returns the time until the next seal is allowed.
-    pub fn delay(&self, now: u64) -> Duration {
+    pub fn delay(&mut self, now: u64) -> Duration {
         let own = self.bucket.check(STREAM, 1, now).err().unwrap_or_default();
+        self.has_waited = !own.is_zero();
         let Some(account) = &self.account else { return own };
         let mut common = account.seals.lock().check(ADDRESS, 1, now).err().unwrap_or_default();
         // [DOR-8] A door's streams belong to many users, so each keeps a rate of its own.
@@ -45,6 +48,15 @@ impl SealPace {
             // A door does not wait for its debt, which would otherwise grow without end.
             let debt_max = if self.is_door { DOOR_INTERVAL } else { Duration::MAX };
             let _or_free = account.seals.lock().take_within(ADDRESS, now, debt_max);
+        }
+    }
+
+    /// Restores the stream's burst if the seal of these `lines` has waited without gathering a second one.
+    ///
+    /// Their publisher then probably waits for each delivery, so further waits would save no seal either.
+    pub fn note_lines(&mut self, lines: &[u8]) {
+        if self.has_waited && lines.split_inclusive(|it| *it == b'\n').nth(1).is_none() {
+            self.bucket = TokenBucket::default();
         }
     }
 }
@@ -97,6 +109,24 @@ mod tests {
         let seals = flood(&mut streams(100, false));
         assert!((11_000..=12_248).contains(&seals.iter().sum::<u64>()), "{seals:?}");
         assert!(seals.iter().all(|it| *it >= 60), "{seals:?}");
+    }
+
+    #[test]
+    fn a_stream_waits_only_while_that_gathers_lines() {
+        for (lines, expected) in [("a\n", 1..=50), ("a\nb\n", 950..=1_000)] {
+            let mut pace = SealPace::default();
+            let mut now = 0;
+            let mut waits = 0;
+            for _ in 0..1_000 {
+                now += 1_000;
+                let delay = micros(pace.delay(now));
+                waits += u32::from(delay > 0);
+                now += delay;
+                pace.charge(now);
+                pace.note_lines(lines.as_bytes());
+            }
+            assert!(expected.contains(&waits), "{lines:?}: {waits}");
+        }
     }
 
     #[test]
