@@ -195,6 +195,11 @@ impl Watch {
         }
     }
 
+    /// Returns whether the next item is already buffered.
+    pub fn is_at_hand(&self) -> bool {
+        !self.must_list && self.updates.is_at_hand()
+    }
+
     /// Describes the value of a put, if this watch reports values.
     fn wanted(&self, size: Option<u64>, expires: Option<u64>) -> Option<WantedValue> {
         let wanted = WantedValue { size: size.unwrap_or_default(), has_ttl: expires.is_some() };

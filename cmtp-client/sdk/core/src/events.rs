@@ -156,6 +156,14 @@ impl Subscription {
         self.node.checked_end(event.await.map_err(|error| self.node.explained(error))?)
     }
 
+    /// Returns the next event if it is already buffered. This saves a switch to the runtime's thread, and sends nothing.
+    ///
+    /// # Errors
+    /// As [`Subscription::next`].
+    pub fn next_at_hand(&self) -> Result<Option<Event>, Error> {
+        self.feed.take_at_hand(|reader| reader.events.is_at_hand(), self.next())
+    }
+
     /// Ends the subscription. In a group, its unacknowledged events go to other members.
     pub fn close(&self) {
         self.feed.close();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
@@ -49,6 +50,16 @@ impl<T> Feed<T> {
             self.close();
         }
         result
+    }
+
+    /// Runs `next` on this thread if its item `is_at_hand`, and otherwise returns `None`.
+    pub(crate) fn take_at_hand<R>(
+        &self,
+        is_at_hand: impl FnOnce(&T) -> bool,
+        next: impl Future<Output = Result<Option<R>, Error>>,
+    ) -> Result<Option<R>, Error> {
+        let is_ready = self.reader.try_lock().is_ok_and(|it| it.as_ref().is_some_and(is_at_hand));
+        if is_ready { next.now_or_never().unwrap_or(Ok(None)) } else { Ok(None) }
     }
 
     pub(crate) fn close(&self) {

@@ -111,6 +111,15 @@ impl Watch {
         self.node.checked_end(update.await?)
     }
 
+    /// Returns the next update if it is already buffered. This sends nothing.
+    ///
+    /// # Errors
+    /// As [`Watch::next`].
+    pub fn next_at_hand(&self) -> Result<Option<Update>, Error> {
+        self.feed
+            .take_at_hand(|it| it.as_ref().is_some_and(cmtp_client::Watch::is_at_hand), self.next())
+    }
+
     /// Ends the watch.
     pub fn close(&self) {
         self.feed.close();

@@ -13,6 +13,7 @@ export class Feed {
   #signal;
   #forget;
   #isClosed = false;
+  #waits = 0;
 
   /**
    * @param {import("./native.js").Source<Native>} source
@@ -34,7 +35,7 @@ export class Feed {
 
   /** @returns {Promise<IteratorResult<T, undefined>>} */
   async next() {
-    const item = await this.#wait(() => this.#source.next());
+    const item = await this.#wait(() => this.#source.next(), () => this.#source.nextAtHand());
     if (item !== undefined) return { done: false, value: this.#convert(item) };
     return this.return();
   }
@@ -61,14 +62,20 @@ export class Feed {
   /**
    * @template Result
    * @param {() => import("./native.js").Operation<Result>} start
+   * @param {() => Result | undefined} [atHand] Returns the result if it needs no operation.
    */
-  async #wait(start) {
+  async #wait(start, atHand) {
+    // An item must not overtake that of an earlier call.
+    const isFirst = ++this.#waits === 1;
     try {
-      return this.#isClosed ? undefined : await run(start, this.#signal);
+      if (this.#isClosed) return undefined;
+      return (isFirst ? atHand?.() : undefined) ?? (await run(start, this.#signal));
     } catch (error) {
       // `for await` does not call `return` after an error.
       this.close();
       throw error;
+    } finally {
+      this.#waits--;
     }
   }
 

@@ -79,6 +79,8 @@ export interface Source<T> {
   /** An HTTP body lacks this method. */
   ready(): Operation<void>;
   next(): Operation<T | undefined>;
+  /** Returns the next item if it is already buffered. */
+  nextAtHand(): T | undefined;
   close(): void;
 }
 

@@ -55,6 +55,19 @@ test("a watch yields the keys, then their changes", async () => {
   assert((await watch.next()).done);
 });
 
+test("buffered items take no turn of the event loop, and keep their order", async () => {
+  const keys = Array.from({ length: 30 }, (_, number) => `k${number + 10}`);
+  await state.batch("0x031", keys.map((key) => ({ key, data: "x" })));
+  const watch = await state.watch("0x031").ready();
+  let turns = 0;
+  setImmediate(() => turns++);
+  const first = await take(watch, 20);
+  assert.equal(turns, 0);
+  const rest = await Promise.all(keys.slice(20).map(() => watch.next()));
+  assert.deepEqual([...first, ...rest.map((it) => it.value)].map((it) => it.key), keys.map((key) => `0x031:${key}`));
+  watch.close();
+});
+
 test("many events are published in order", async () => {
   const events = Array.from({ length: 200 }, (_, number) => String(number));
   assert.deepEqual(await node.publishAll("many", events, { key: "k" }), events.map((it) => BigInt(it) + 1n));

@@ -19,7 +19,8 @@ pub(crate) struct Operation(Local<Task>);
 
 struct Task {
     slot: Arc<Slot>,
-    handle: AbortHandle,
+    /// `None` if the result was at hand.
+    handle: Option<AbortHandle>,
 }
 
 #[derive(Default)]
@@ -57,11 +58,19 @@ impl Operation {
         let work = Box::pin(work);
         let task = runtime.tokio.spawn(async move {
             let result = work.await;
-            completion.finish(Box::new(move |py: Python<'_>| {
-                result.map_err(error::to_python)?.into_py_any(py)
-            }));
+            completion.finish(result);
         });
-        Self(Local::new(Task { slot, handle: task.abort_handle() }, runtime))
+        Self(Local::new(Task { slot, handle: Some(task.abort_handle()) }, runtime))
+    }
+
+    /// Returns an operation that has ended with `result`.
+    pub(crate) fn finished<R>(runtime: &'static Runtime, result: Result<R, Error>) -> Self
+    where
+        R: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let slot = Arc::new(Slot::default());
+        Completion(Arc::clone(&slot)).finish(result);
+        Self(Local::new(Task { slot, handle: None }, runtime))
     }
 }
 
@@ -102,14 +111,14 @@ impl Operation {
     /// Stops the task. A write may take effect nevertheless.
     fn cancel(&self) {
         if let Ok(task) = self.0.get() {
-            task.handle.abort();
+            task.handle.iter().for_each(AbortHandle::abort);
         }
     }
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        self.handle.abort();
+        self.handle.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -127,7 +136,12 @@ impl Slot {
 }
 
 impl Completion {
-    fn finish(self, output: Output) {
+    fn finish<R>(self, result: Result<R, Error>)
+    where
+        R: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let output: Output =
+            Box::new(move |py: Python<'_>| result.map_err(error::to_python)?.into_py_any(py));
         self.0.lock().output = Some(output);
     }
 }

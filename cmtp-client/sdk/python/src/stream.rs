@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use cmtp_sdk::{Event, HttpBody, RemovalCause, Subscription, Update, Watch, Watched};
+use cmtp_sdk::{Error, Event, HttpBody, RemovalCause, Subscription, Update, Watch, Watched};
 use pyo3::prelude::*;
 
 use crate::operation::Operation;
@@ -65,6 +65,10 @@ impl Stream {
     }
 
     fn next(&self) -> PyResult<Operation> {
+        let at_hand = self.0.with(|source| Ok(source.next_at_hand()))?;
+        if !matches!(at_hand, Ok(None)) {
+            return Ok(Operation::finished(self.0.runtime(), at_hand));
+        }
         self.0.start(|source| async move {
             Ok(match source {
                 Source::Events(events) => events.next().await?.map(|it| Item::Event(event(&it))),
@@ -86,6 +90,16 @@ impl Stream {
                 Source::Body(body) => body.close(),
             }
             Ok(())
+        })
+    }
+}
+
+impl Source {
+    fn next_at_hand(&self) -> Result<Option<Item>, Error> {
+        Ok(match self {
+            Self::Events(events) => events.next_at_hand()?.map(|it| Item::Event(event(&it))),
+            Self::Watch(watch) => watch.next_at_hand()?.map(|it| Item::Update(update(it))),
+            Self::Body(_) => None,
         })
     }
 }

@@ -42,6 +42,13 @@ def test_batch_is_atomic_and_a_watch_sees_it(node):
     assert list(updates) == []
 
 
+def test_buffered_items_need_no_wait(node):
+    keys = [f"k{number}" for number in range(10, 60)]
+    node.state.batch("0x031", dict.fromkeys(keys, cmtp.Put("x")))
+    with node.state.watch("0x031") as updates:
+        assert [updates.get(timeout=0).key for _ in keys] == [f"0x031:{key}" for key in keys]
+
+
 def test_many_events_are_published_in_order(node):
     events = [str(number).encode() for number in range(200)]
     assert node.publish_all("many", iter(events), key="k") == list(range(1, 201))

@@ -42,6 +42,11 @@ impl Updates {
         self.queue.len() < READS_AHEAD
     }
 
+    /// Returns whether the first update needs no read.
+    pub(super) fn is_at_hand(&self) -> bool {
+        self.queue.front().is_some_and(|first| first.wanted.is_none())
+    }
+
     pub(super) fn push(&mut self, update: Update, wanted: Option<WantedValue>) {
         self.queue.push_back(Queued { update, wanted, read: None });
     }
