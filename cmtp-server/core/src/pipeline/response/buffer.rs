@@ -79,7 +79,7 @@ impl MessageBuffer {
     /// Creates an empty buffer with capacity for `origin` and a short response.
     #[inline]
     pub(super) fn new(origin: &Layer, keeps_layers: bool) -> Self {
-        let frames = FRAMES_CAPACITY.max(2 * OVERHEAD + origin.data().map_or(0, Bytes::len));
+        let frames = FRAMES_CAPACITY.max(OVERHEAD + capacity_for(origin));
         let links = keeps_layers.then(|| Vec::with_capacity(LAYERS));
         Self { links, ..Self::with_capacity(frames, CORES_CAPACITY) }
     }
@@ -243,7 +243,7 @@ impl MessageBuffer {
         let mut copy = self.own_copy.take();
         let appended = self.append_masked(sent, prepared);
         if let (Some(copy), Ok(())) = (&mut copy, &appended) {
-            copy.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
+            copy.reserve(capacity_for(&layer));
             layer.encode(copy);
         }
         self.own_copy = copy;
@@ -454,7 +454,7 @@ impl MessageBuffer {
             }
         }
         // Reserve once, for the body and the seal after it.
-        self.frames.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
+        self.frames.reserve(capacity_for(layer));
         layer.encode(&mut self.frames);
         if let Some(core) = self.chain.core() {
             let redacted = RedactedLayer { core: *core, signature: layer.signature };
@@ -507,6 +507,11 @@ impl MessageBuffer {
             links: self.links.as_ref().map_or(0, Vec::len),
         }
     }
+}
+
+/// Returns the bytes to reserve for a layer's body, with the headers of its frames and a seal.
+fn capacity_for(layer: &Layer) -> usize {
+    layer.data().map_or(0, |data| data.len() + data.len() / 1024 + OVERHEAD)
 }
 
 /// Initial bytes for frames, enough for a typical short response.
