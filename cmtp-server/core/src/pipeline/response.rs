@@ -778,10 +778,13 @@ impl<'a> ResponseBuilder<'a> {
         sealed_by: Option<PublicKey>,
     ) -> Result<Receipt, Fault> {
         let bytes = self.message.unrecorded().len();
-        let hidden = if self.offloads(bytes) {
-            self.message.offload(self.offload, bytes, move |message| message.hide(&seal)).await?
-        } else {
-            self.message.hide(&seal)?
+        let hide = move |message: &mut MessageBuffer| match entry_type {
+            EntryType::INTENT => message.hide_intent(&seal),
+            _ => message.hide(&seal),
+        };
+        let hidden = match self.offloads(bytes) {
+            true => self.message.offload(self.offload, bytes, hide).await?,
+            false => hide(&mut self.message)?,
         };
         // A single-entry message without an effect is never looked up, so its index is not needed.
         let is_single_entry = self.pieces.is_empty()

@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use aws_lc_rs::aead::AES_256_GCM;
 use bytes::{Buf, Bytes, BytesMut};
 use cmtp_client_core::in_process::SealedPart;
 use cmtp_codec::http::Secrets;
@@ -9,7 +10,7 @@ use cmtp_codec::journal::{Hidden, Masked, MaskedDigest};
 use cmtp_codec::{
     Body, Chain, DecodeErrorKind, Digest, Frame, Layer, Link, RedactedLayer, Seal, SigningKey,
 };
-use cmtp_server_store::journal::{hide, hide_in_place};
+use cmtp_server_store::journal::hide_in_place;
 use cmtp_server_store::share::offload::Offload;
 use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
@@ -303,27 +304,34 @@ impl MessageBuffer {
 
     /// Converts the unjournalled frames and their cores to the journal's stored form, under `seal`.
     pub(super) fn hide(&self, seal: &Digest) -> Result<Hidden, Fault> {
-        if !self.withheld.is_any() && self.masked().is_empty() {
-            return Ok(hide(&self.cores, self.unrecorded(), seal)?);
+        let mut copy = BytesMut::with_capacity(self.unrecorded().len() + AES_256_GCM.tag_len());
+        copy.extend_from_slice(self.unrecorded());
+        self.encrypt(copy, seal)
+    }
+
+    /// Like [`Self::hide`], but may consume a large origin. If the entry fails, the message must rewind to it.
+    pub(super) fn hide_intent(&mut self, seal: &Digest) -> Result<Hidden, Fault> {
+        let is_whole = self.own_copy.is_none() && self.unrecorded == 0;
+        match is_whole.then(|| self.drop_origin()).flatten() {
+            Some(frames) => self.encrypt(frames, seal),
+            None => self.hide(seal),
         }
-        let frames = Bytes::copy_from_slice(self.unrecorded());
-        Ok(hide_in_place(&self.cores, self.stored(frames)?, seal)?)
     }
 
     /// Like [`Self::hide`] and [`Self::recorded`], without a copy. Only for a [`Self::continuation`].
     pub(super) fn take_hidden(&mut self, seal: &Digest) -> Result<Hidden, Fault> {
-        let mut content = mem::take(self.own_copy.as_mut().unwrap_or(&mut self.frames));
-        if self.withheld.is_any() || !self.masked().is_empty() {
-            content = self.stored(content.freeze())?;
-        }
-        let hidden = hide_in_place(&self.cores, content, seal)?;
-        self.recorded();
-        Ok(hidden)
+        let frames = mem::take(self.own_copy.as_mut().unwrap_or(&mut self.frames));
+        self.encrypt(frames, seal).inspect(|_| self.recorded())
     }
 
-    /// Returns the unjournalled `frames` without the withheld parts.
-    fn stored(&self, frames: Bytes) -> Result<BytesMut, Fault> {
-        stored_frames(frames, self.first_unrecorded, self.masked(), self.withheld, self.status)
+    /// Encrypts the unjournalled `frames`, without the withheld parts.
+    fn encrypt(&self, mut frames: BytesMut, seal: &Digest) -> Result<Hidden, Fault> {
+        if self.withheld.is_any() || !self.masked().is_empty() {
+            let first = self.first_unrecorded;
+            frames =
+                stored_frames(frames.freeze(), first, self.masked(), self.withheld, self.status)?;
+        }
+        Ok(hide_in_place(&self.cores, frames, seal)?)
     }
 
     /// Removes and returns the layers of a [`Self::continuation`].
@@ -365,7 +373,7 @@ impl MessageBuffer {
     pub(super) fn recorded(&mut self) {
         match self.links {
             Some(_) => self.drop_frames(),
-            None => self.drop_origin(),
+            None => drop(self.drop_origin()),
         }
         self.unrecorded = self.frames.len();
         self.first_unrecorded = self.chain.length();
@@ -488,14 +496,14 @@ impl MessageBuffer {
         }
     }
 
-    /// Frees a large origin, so that it is not held while waiting for the service or the caller.
-    fn drop_origin(&mut self) {
-        if self.unsent > FRAMES_CAPACITY {
+    /// Removes a large origin, so that it is not held while waiting for the service or the caller. Returns the old frames.
+    fn drop_origin(&mut self) -> Option<BytesMut> {
+        (self.unsent > FRAMES_CAPACITY).then(|| {
             let unsent = &self.frames[mem::take(&mut self.unsent)..];
             let mut frames = BytesMut::with_capacity(unsent.len() + OVERHEAD);
             frames.extend_from_slice(unsent);
-            self.frames = frames;
-        }
+            mem::replace(&mut self.frames, frames)
+        })
     }
 
     fn rewind_point(&self) -> RewindPoint {
