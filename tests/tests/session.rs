@@ -159,11 +159,13 @@ fn operator_and_recovery_key_revoke_sessions() {
 async fn library_opens_a_session_if_allowed() {
     // [SES-19] [SES-12]
     let node = Node::start("[session]\ntoken-seconds = 20\n");
-    let (_client, connection) = connect(&node, ClientConfig::new(persona(1))).await;
-    let refused = connection.call(call("0xS:echo")).await.unwrap();
+    let sessions = Arc::new(Sessions::default());
+    let config = ClientConfig { sessions: Arc::clone(&sessions), ..ClientConfig::new(persona(1)) };
+    let (_client, earlier) = connect(&node, config).await;
+    let refused = earlier.call(call("0xS:echo")).await.unwrap();
     assert_eq!(refused.status(), Status::IDENTITY_REQUIRED);
 
-    let (sessions, login) = (Arc::new(Sessions::default()), Some(Login::default()));
+    let login = Some(Login::default());
     let config =
         ClientConfig { sessions: Arc::clone(&sessions), login, ..ClientConfig::new(persona(1)) };
     let (client, connection) = connect(&node, config).await;
@@ -172,13 +174,15 @@ async fn library_opens_a_session_if_allowed() {
     for answer in join_all(calls).await {
         assert_eq!(answer.unwrap().status(), Status::OK);
     }
+    // So does a connection that is older than the session.
+    assert_eq!(earlier.call(call("0xS:echo")).await.unwrap().status(), Status::OK);
     let did: PublicKey = node.did.parse().unwrap();
     let first = sessions.find(&did).unwrap().unwrap();
     let listed = connection.sessions().await.unwrap();
     let listed: Value = serde_json::from_slice(&listed.body().unwrap()).unwrap();
     assert_eq!(listed["grants"].as_array().unwrap().len(), 1);
     // A stream also starts on a connection that has not yet seen the token.
-    drop((client, connection));
+    drop((client, connection, earlier));
     let config = ClientConfig { login: Some(Login::default()), ..ClientConfig::new(persona(2)) };
     let (_client, connection) = connect(&node, config).await;
     let request = Request::new(Fqmn::parse("0xS:time:ticks:[1]").unwrap());

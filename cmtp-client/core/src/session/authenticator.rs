@@ -213,7 +213,17 @@ impl Authenticator {
         // Try a renewal first: the grant may outlast the token, or the clocks may differ.
         let is_rejected = rejection.status() == Status::TOKEN_INVALID;
         let is_renewed = is_rejected && matches!(self.renew_session(true).await, Ok(true));
-        is_renewed || self.open_session().await
+        is_renewed || self.open_session().await || (!is_rejected && self.use_newer_session())
+    }
+
+    /// Uses a session that another connection or process has stored, and returns whether there is one.
+    fn use_newer_session(&self) -> bool {
+        let Ok(Some(session)) = self.sessions().find(&self.wire().node) else { return false };
+        let is_newer = !session.is_over() && session.token.digest() != self.current().token();
+        if is_newer {
+            self.use_session(&session);
+        }
+        is_newer
     }
 
     /// Renews the stored session and returns whether there is a new token.
