@@ -227,6 +227,8 @@ class Udp(Failures, Signed):
         node.data.rename(self.folder / "lost")
         self.certify(node.launch())
         self.assertNotIn(node.did, self.by_did)
+        # Until the client notices the silence, a write would go to the old node too.
+        client.call("0xS:echo", "a read moves on")
         client.call("shop/create", "new")
         self.assertFalse(future.done())
         self.assertRaises(cmtp.OutcomeUnknown, future.result)
