@@ -120,15 +120,9 @@ impl State {
     }
 
     fn version(&self, target: &Fqmn, version: u64) -> Result<Version, Refusal> {
-        let view = View::durable(self.rows.index());
-        let found = self.rows.versions(&view, &key(target), version.checked_add(1), 1)?.pop();
-        // [STT-4] An expired value is gone, even for a read that names its version.
-        found
-            .filter(|it| it.version == version && self.rows.is_live(&view, it, clock::now()))
-            .ok_or_else(|| {
-                let detail = format!("version {version} of {} not found", target.target());
-                Refusal::not_found(detail)
-            })
+        self.rows.live_version(&key(target), version, clock::now())?.ok_or_else(|| {
+            Refusal::not_found(format!("version {version} of {} not found", target.target()))
+        })
     }
 }
 

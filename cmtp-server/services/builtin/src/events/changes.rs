@@ -42,7 +42,7 @@ struct Feed {
     /// The feed reports changes to this target and to all targets below it.
     target: String,
     wants_erasures: bool,
-    /// Set if the follower wants values. They tell whether a value has expired.
+    /// Set if the follower wants values. They tell whether a value is gone.
     rows: Option<Rows>,
     numbers: FeedNumbers,
     caller_rights: CallerRights,
@@ -188,7 +188,7 @@ impl Feed {
             if self.wants_erasures && ends_run {
                 return Ok(Some(write.notice(number)));
             }
-            if let Some(line) = write.line(entry, number, &recipient) {
+            if let Some(line) = write.line(number, &recipient) {
                 return Ok(Some(line));
             }
             self.due.pop_front();

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_server_core::service::Call;
 use cmtp_server_core::service::fields::text;
-use cmtp_server_core::service::order::View;
 use cmtp_server_store::clock;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::pool::Portion;
@@ -13,16 +12,14 @@ use data_encoding::BASE64;
 use tokio::time::Instant;
 
 use crate::state::list::{Inline, ListRow, bytes_of};
-use crate::state::rows::{Rows, Version};
+use crate::state::rows::Rows;
 use crate::state::values::Values;
-use crate::state::version::VersionInfo;
 use crate::state::written::Written;
 
 /// A value that a change feed may send with its change.
 pub(crate) struct FeedValue {
     data: Bytes,
     version: u64,
-    info: VersionInfo,
 }
 
 impl FeedValue {
@@ -30,7 +27,7 @@ impl FeedValue {
     pub(crate) fn new(written: &Written, room: usize) -> Option<Self> {
         let data = &written.value.as_ref()?.data;
         let fits = data.len() <= room && data.len() as u64 <= VALUE_BYTES;
-        fits.then(|| Self { data: data.clone(), version: written.version, info: written.info })
+        fits.then(|| Self { data: data.clone(), version: written.version })
     }
 
     /// Returns its size in bytes.
@@ -38,10 +35,10 @@ impl FeedValue {
         self.data.len()
     }
 
-    /// [STT-4] Adds it to the JSON object of the change that `entry` made, unless it has expired.
-    pub(crate) fn add_to(&self, change: &mut serde_json::Value, rows: &Rows, entry: u64) {
-        let version = Version { version: self.version, entry, info: self.info };
-        if rows.is_live(&View::durable(rows.index()), &version, clock::now()) {
+    /// Adds it to the JSON object of a change of `key`, if a read of its version would return it.
+    pub(crate) fn add_to(&self, change: &mut serde_json::Value, rows: &Rows, key: &str) {
+        // [ERA-2] The journal can still decrypt an erased value until its keys are destroyed.
+        if matches!(rows.live_version(key, self.version, clock::now()), Ok(Some(_))) {
             match Inline::new(&self.data) {
                 Inline::Data(text) => change["data"] = text.into(),
                 Inline::Base64(text) => change["base64"] = text.into(),
@@ -107,3 +104,32 @@ const VALUE_BYTES: u64 = 16 << 10;
 const PAGE_BYTES: u64 = 1 << 20;
 /// Time limit for reading the values of a page, well below the request deadline.
 const PAGE_TIME: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::state::version::Value;
+
+    #[test]
+    fn a_feed_sends_no_erased_value_that_it_can_still_decrypt() {
+        // [EVT-10] [ERA-6]
+        let rows = Rows::new(Arc::default(), &[7; 32]);
+        let value = Value { data: Bytes::from_static(b"secret"), content_type: None };
+        let written = Written::new("a".to_owned(), 1, Some(value), None, 0);
+        let cached = FeedValue::new(&written, usize::MAX).unwrap();
+        let sent = || {
+            let mut change = json!({});
+            cached.add_to(&mut change, &rows, "a");
+            change
+        };
+        rows.index().merge([(1, Rows::written(&written))], 2);
+        assert_eq!(sent(), json!({ "data": "secret" }));
+        rows.index().merge([(2, Rows::erase(&written))], 3);
+        assert_eq!(sent(), json!({}));
+    }
+}

@@ -148,6 +148,19 @@ impl Rows {
         }
     }
 
+    /// [STT-4] [ERA-6] Returns a durable version of `key`, unless it is a removal, has expired or was erased.
+    pub(super) fn live_version(
+        &self,
+        key: &str,
+        version: u64,
+        now: u64,
+    ) -> Result<Option<Version>, Refusal> {
+        let row = with_version(key_prefix(key), version);
+        let stored = self.index.get(&row).map_err(|error| unreadable(&error))?;
+        let found = stored.and_then(|it| Version::read(&row, Some(it.entry), &it.value));
+        Ok(found.filter(|it| self.is_live(&View::durable(&self.index), it, now)))
+    }
+
     /// Returns up to `max` stored versions of `key` that are older than `before`, newest first.
     pub(crate) fn versions(
         &self,

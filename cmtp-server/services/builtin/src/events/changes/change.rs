@@ -52,8 +52,8 @@ impl Write {
         line::erased(number, self.time)
     }
 
-    /// Returns the line of this `entry`, or `None` if it changed nothing that the recipient follows and may read.
-    pub(super) fn line(&self, entry: u64, number: u64, recipient: &Recipient<'_>) -> Option<Bytes> {
+    /// Returns its line, or `None` if it changed nothing that the recipient follows and may read.
+    pub(super) fn line(&self, number: u64, recipient: &Recipient<'_>) -> Option<Bytes> {
         let Recipient { followed, rights, rows } = *recipient;
         let is_visible = |Change { target, .. }: &&Change| {
             let rest = target.strip_prefix(followed);
@@ -62,7 +62,7 @@ impl Write {
                 && Fqmn::parse_target(target).is_ok_and(|it| rights.may(&it))
         };
         let mut changes: Vec<_> =
-            self.changes.iter().filter(is_visible).map(|it| it.json(entry, rows)).collect();
+            self.changes.iter().filter(is_visible).map(|it| it.json(rows)).collect();
         let mut line = match self.is_batch && !changes.is_empty() {
             // A single line, so that a follower that loses the stream has all of the batch or none.
             true => Value::from_iter([("changes", changes)]),
@@ -121,11 +121,12 @@ impl Change {
     }
 
     /// [EVT-10] Includes the value only with `rows`.
-    fn json(&self, entry: u64, rows: Option<&Rows>) -> Value {
+    fn json(&self, rows: Option<&Rows>) -> Value {
         let mut json = self.details.clone();
         json["changed"] = json!(self.target);
         if let Some((value, rows)) = self.value.as_ref().zip(rows) {
-            value.add_to(&mut json, rows, entry);
+            let key = self.target.split_once(':').map_or("", |(_, key)| key);
+            value.add_to(&mut json, rows, key);
         }
         json
     }
