@@ -6,7 +6,6 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::pool::Portion;
 use cmtp_spec::limits;
 use futures::stream::{self, StreamExt};
-use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
@@ -14,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::buffers::Buffers;
 use crate::connections::Lease;
 use crate::failure::HttpFailure;
+use crate::gate;
 
 /// A response body, either complete or streamed.
 pub(super) enum ResponseBody {
@@ -58,9 +58,10 @@ impl BodyReader {
         reserve(budget, length, self.read_by).await;
         let mut read = BytesMut::with_capacity(length);
         loop {
+            let gate = self.lease.gate();
             let frame = match self.stream_at {
-                Some(time) => timeout_at(time, self.body.frame()).await,
-                None => Ok(self.body.frame().await),
+                Some(time) => timeout_at(time, gate::frame(gate, &mut self.body)).await,
+                None => Ok(gate::frame(gate, &mut self.body).await),
             };
             let Ok(frame) = frame else { return Ok(self.stream([read.freeze()])) };
             let Some(frame) = frame else { break };
@@ -96,7 +97,8 @@ impl BodyReader {
     ) -> Segments {
         let state = (self, Buffers::new(memory, &received), end);
         let rest = stream::try_unfold(state, |(mut reader, mut buffers, end)| async move {
-            let Some(frame) = buffers.next_frame(&mut reader.body).await else {
+            let gate = reader.lease.gate();
+            let Some(frame) = buffers.next_frame(gate, &mut reader.body).await else {
                 let released = reader.lease.release(reader.body).await;
                 released.map_err(|failure| failure.refusal(false))?;
                 return end(&reader.trailers).map(|()| None);

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_server_store::share::pool::Portion;
 use cmtp_spec::limits;
-use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout};
+
+use crate::gate::{self, Gate};
 
 /// [LIM-10] Reads a streamed body, but reads a fast one only with a reservation of `download-memory`.
 ///
@@ -27,6 +28,7 @@ impl Buffers {
     /// Returns the next frame, once there is memory for it.
     pub(super) async fn next_frame(
         &mut self,
+        gate: Option<&Gate>,
         body: &mut Incoming,
     ) -> Option<hyper::Result<Frame<Bytes>>> {
         let left = body.size_hint().exact();
@@ -44,15 +46,15 @@ impl Buffers {
         }
         let began = Instant::now();
         let frame = if is_download && left.is_none() {
-            match timeout(PAUSE, body.frame()).await {
+            match timeout(PAUSE, gate::frame(gate, body)).await {
                 Ok(frame) => frame,
                 Err(_elapsed) => {
                     self.memory.clear();
-                    body.frame().await
+                    gate::frame(gate, body).await
                 }
             }
         } else {
-            body.frame().await
+            gate::frame(gate, body).await
         };
         if left.is_none() {
             let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);

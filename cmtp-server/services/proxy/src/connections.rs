@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 pub(super) use self::group::Group;
 use crate::check::Check;
 use crate::failure::HttpFailure;
+use crate::gate::Gate;
 use crate::metrics::UpstreamMetrics;
 use crate::pool::{Attempt, FailedAttempt, Sent, Upstream};
 use crate::protocol::{Protocol, fits_http2};
@@ -284,6 +285,10 @@ impl Lease {
     /// Returns the scheme and authority of the upstream.
     pub(super) fn origin(&self) -> &str {
         &self.upstream.server.origin
+    }
+
+    pub(super) const fn gate(&self) -> Option<&Gate> {
+        self.sender.gate()
     }
 
     /// Finishes an upload, or returns the connection to the pool. `body` must have been read to the end.

@@ -19,6 +19,7 @@ mod duplex;
 mod echo;
 mod external;
 mod failure;
+mod gate;
 mod grpc;
 mod health;
 mod idle;

@@ -20,13 +20,14 @@ use hyper::{Request, Response, Uri, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ProtocolVersion;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
 use crate::duplex::RequestBody;
 use crate::failure::HttpFailure;
+use crate::gate::{self, Gate, Gated};
 use crate::protocol::{Fallback, Protocol};
 use crate::socket::{self, Endpoint, ReadAfterReset};
 use crate::task::{self, OneTask, TaskGuard};
@@ -48,10 +49,49 @@ pub(super) enum Sender {
         guard: Option<TaskGuard>,
         /// Set if the server could have selected HTTP/1.1.
         fallback: Option<Arc<Fallback>>,
+        gate: Option<Gate>,
     },
 }
 
 impl Sender {
+    /// Starts HTTP/2 on `stream`.
+    pub(super) async fn http2(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        scheme: Scheme,
+        is_streamed: bool,
+        fallback: Option<Arc<Fallback>>,
+    ) -> io::Result<Self> {
+        let (executor, guard) = OneTask::spawn(is_streamed);
+        let mut builder = http2::Builder::new(executor.clone());
+        builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
+        // With input, or a gRPC server's pings, the connection must be read while its response waits.
+        let gate = fallback.is_some().then(Gate::default);
+        if gate.is_some() {
+            builder.initial_stream_window_size(gate::WINDOW);
+            builder.initial_connection_window_size(gate::WINDOW);
+        } else {
+            builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
+            // A busy server may answer late, and TCP keepalive finds a dead host.
+            builder.keep_alive_timeout(PING_INTERVAL);
+            // [LIM-10] The window is memory that no budget covers.
+            builder.initial_stream_window_size(STREAM_WINDOW);
+            builder.initial_connection_window_size(CONNECTION_WINDOW);
+        }
+        let (reader, writer) = split(stream);
+        let stream = TokioIo::new(join(Gated::new(reader, gate.as_ref()), writer));
+        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+        let of_task = fallback.clone();
+        executor.execute(async move {
+            // A request that a GOAWAY includes does not get its error code.
+            if let Err(error) = connection.await
+                && let Some(fallback) = of_task
+            {
+                fallback.note(&error);
+            }
+        });
+        Ok(Self::Http2 { sender, scheme, guard, fallback, gate })
+    }
+
     pub(super) async fn send(
         &mut self,
         mut request: HttpRequest,
@@ -63,7 +103,7 @@ impl Sender {
                 }
                 sender.try_send_request(request).await
             }
-            Self::Http2 { sender, scheme, .. } => {
+            Self::Http2 { sender, scheme, gate, .. } => {
                 *request.version_mut() = Version::HTTP_2;
                 request.headers_mut().remove(CONNECTION);
                 // RFC 9113 section 8.3.1: `:authority` replaces `host`.
@@ -73,12 +113,23 @@ impl Sender {
                 parts.authority = host.and_then(|host| host.as_bytes().try_into().ok());
                 // Without an authority, the connection rejects the request.
                 *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
-                sender.try_send_request(request).await
+                gate::head(gate.as_ref(), sender.try_send_request(request)).await
             }
         }
     }
 
+    /// Returns the gate through which a response's body must be read.
+    pub(super) const fn gate(&self) -> Option<&Gate> {
+        match self {
+            Self::Http1 { .. } => None,
+            Self::Http2 { gate, .. } => gate.as_ref(),
+        }
+    }
+
     pub(super) async fn ready(&mut self) -> hyper::Result<()> {
+        if let Some(gate) = self.gate() {
+            gate.idle();
+        }
         match self {
             Self::Http1 { sender, .. } => sender.ready().await,
             Self::Http2 { sender, .. } => sender.ready().await,
@@ -328,8 +379,8 @@ impl Server {
         scheme: Scheme,
         is_streamed: bool,
     ) -> io::Result<Sender> {
-        let stream = TokioIo::new(stream);
         if protocol == Protocol::Http1 {
+            let stream = TokioIo::new(stream);
             let mut builder = http1::Builder::new();
             builder.max_headers(limits::FIELDS_MAX as usize);
             // [LIM-10] A download holds three such buffers, which would otherwise grow to 400 KiB each.
@@ -341,31 +392,12 @@ impl Server {
                 task::spawn(async move { _ = connection.with_upgrades().await }, is_streamed);
             return Ok(Sender::Http1 { sender, guard });
         }
-        let (executor, guard) = OneTask::spawn(is_streamed);
-        let mut builder = http2::Builder::new(executor.clone());
-        builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
-        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
-        // A busy server may answer late, and TCP keepalive finds a dead host.
-        builder.keep_alive_timeout(PING_INTERVAL);
-        // [LIM-10] The window is memory that no budget covers.
-        builder.initial_stream_window_size(STREAM_WINDOW);
-        builder.initial_connection_window_size(CONNECTION_WINDOW);
-        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         let fallback = (protocol == Protocol::Negotiated).then(|| Arc::clone(&self.fallback));
-        let of_task = fallback.clone();
-        executor.execute(async move {
-            // A request that a GOAWAY includes does not get its error code.
-            if let Err(error) = connection.await
-                && let Some(fallback) = of_task
-            {
-                fallback.note(&error);
-            }
-        });
-        Ok(Sender::Http2 { sender, scheme, guard, fallback })
+        Sender::http2(stream, scheme, is_streamed, fallback).await
     }
 }
 
-/// The bytes of a response that an HTTP/2 server may send ahead.
+/// The bytes of a response that an HTTP/2 server may send ahead, on a connection without a gate.
 const STREAM_WINDOW: u32 = 256 << 10;
 /// h2 counts an unread frame as 256 bytes, and ends the connection at half of this window. That must
 /// allow for a stream's window full of the shortest gRPC messages, which have 5 bytes.
