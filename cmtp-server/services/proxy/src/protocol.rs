@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cmtp_server_core::config::HttpRoute;
 use cmtp_spec::BusAuth;
 use h2::Reason;
+use hyper::body::Body;
 
 use crate::failure::HttpFailure;
 use crate::server::HttpRequest;
@@ -91,11 +92,14 @@ impl Fallback {
     }
 }
 
-/// [HTP-56] Returns whether the head of `request` is within the limits of every common HTTP/2 server.
+/// [HTP-56] Returns whether `request` is within the limits of every common HTTP/2 server.
 ///
-/// Beyond them, nginx and Node.js end the connection or the stream without a status. The outcome of a write
+/// For a longer head, nginx and Node.js end the connection or the stream without a status. The outcome of a write
 /// would be unknown, and a caller could make the upstream look broken.
 pub(super) fn fits_http2(request: &HttpRequest) -> bool {
+    if request.body().size_hint().lower() > BODY_MAX {
+        return false;
+    }
     let mut total = request.uri().path_and_query().map_or(0, |it| it.as_str().len());
     let mut longest = total;
     for (name, value) in request.headers() {
@@ -112,6 +116,9 @@ pub(super) fn fits_http2(request: &HttpRequest) -> bool {
 
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";
+/// The first window of a stream (RFC 9113 section 6.9.2). Many servers keep it, so a longer body would need a
+/// round trip for each such part.
+const BODY_MAX: u64 = 65_535;
 /// The default of nginx before 1.19.7, in bytes.
 const FIELD_MAX: usize = 4096;
 /// Tomcat's default is 8,192 bytes, of which the pseudo-headers take some.

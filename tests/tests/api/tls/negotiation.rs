@@ -84,6 +84,7 @@ fn some_requests_stay_on_http1() {
         ("sec-websocket-version", "13"),
         ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
     ];
+    let long_body = "a".repeat(65_536);
     let first = get().header("cookie", "a=1; b=2").to(&door);
     assert_eq!(first.header("x-crumbs"), "a=1; b=2");
     // Over HTTP/1.1, this body would end its connection.
@@ -98,6 +99,7 @@ fn some_requests_stay_on_http1() {
         ("long header", with_headers(1, 5000)),
         ("long head", with_headers(3, 3000)),
         ("many headers", with_headers(90, 1)),
+        ("long body", Call::new("POST /").body(long_body.as_str())),
     ] {
         let response = call.to(&door);
         assert_eq!(response.text(), "1.1", "{name}");
