@@ -7,9 +7,7 @@ mod discard;
 mod exchange;
 mod frames;
 mod liveness;
-mod windows;
 
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 use crate::server::http2::discard::Discards;
 use crate::server::http2::frames::OpenBodies;
 use crate::server::http2::liveness::Liveness;
-use crate::server::http2::windows::StreamWindow;
 use crate::server::pacing::{Paced, Turns};
 
 /// Serves requests until the client closes, is idle or is dead, or until `stop` is cancelled and
@@ -44,7 +41,6 @@ pub(super) async fn serve(
         router,
         reading: CancellationToken::new(),
         bodies: OpenBodies::default(),
-        window: StreamWindow::new(),
         discards: Discards::default(),
         activity: Arc::new(Activity::new()),
         idle_timeout,
@@ -58,7 +54,6 @@ struct Requests {
     /// Cancelled once a handler reads a body, which it does not do for a stranger.
     reading: CancellationToken,
     bodies: OpenBodies,
-    window: StreamWindow,
     discards: Discards,
     activity: Arc<Activity>,
     idle_timeout: Duration,
@@ -75,9 +70,7 @@ impl Requests {
         builder.max_header_list_size(HEAD_MAX as u32).max_concurrent_streams(STREAMS_MAX);
         // A client may cancel all of its calls at once.
         builder.max_pending_accept_reset_streams(STREAMS_MAX as usize);
-        builder
-            .initial_window_size(windows::INITIAL)
-            .initial_connection_window_size(windows::INITIAL);
+        builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(STREAM_WINDOW);
         // `OpenBodies` limits the memory of short frames instead.
         builder.data_frame_budget(usize::MAX);
         let handshake = timeout(self.idle_timeout, builder.handshake(stream));
@@ -110,21 +103,15 @@ impl Requests {
     ) {
         let mut is_window_open = false;
         loop {
-            let accepting = poll_fn(|context| {
-                let accepted = pin!(connection.accept()).poll(context);
-                if is_window_open && self.window.adjust(connection, &self.bodies) {
-                    context.waker().wake_by_ref();
-                }
-                accepted
-            });
             let accepted = tokio::select! {
                 biased;
                 () = self.reading.cancelled(), if !is_window_open => {
-                    connection.set_target_window_size(windows::CONNECTION);
+                    // The uploads that wait for memory can now never fill the connection's window.
+                    connection.set_target_window_size(STREAMS_MAX * STREAM_WINDOW);
                     is_window_open = true;
                     continue;
                 }
-                accepted = accepting => accepted,
+                accepted = connection.accept() => accepted,
             };
             let Some(Ok((request, sender))) = accepted else { return };
             let active = Activity::begin(&self.activity);
@@ -182,6 +169,12 @@ pub(super) const HEAD_MAX: usize = 64 << 10;
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Maximum concurrent requests.
 const STREAMS_MAX: u32 = 256;
+/// The unread bytes of one upload: 2.6 MB/s at a round trip of 100 ms, as between door and node.
+/// The queue of the HTTPS listener charges a waiting upload no more than this.
+const STREAM_WINDOW: u32 = 256 << 10;
 /// Time for a slow client to read the responses that the connection still buffers.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+#[cfg(test)]
+mod tests;

@@ -27,8 +27,6 @@ struct Unread {
     joined: BytesMut,
     /// The task that last waited for `stream`.
     reader: Waker,
-    /// The bytes that were read so far.
-    read: usize,
 }
 
 impl Frames {
@@ -47,7 +45,6 @@ impl Frames {
             },
             false => std::mem::take(&mut unread.joined).freeze(),
         };
-        unread.read = unread.read.saturating_add(data.len());
         Poll::Ready(Some(unread.stream.flow_control().release_capacity(data.len()).map(|()| data)))
     }
 
@@ -68,8 +65,7 @@ impl Frames {
 impl OpenBodies {
     pub(super) fn add(&self, stream: RecvStream) -> Frames {
         let is_open = !stream.is_end_stream();
-        let reader = Waker::noop().clone();
-        let unread = Unread { stream, joined: BytesMut::new(), reader, read: 0 };
+        let unread = Unread { stream, joined: BytesMut::new(), reader: Waker::noop().clone() };
         let unread = Arc::new(Mutex::new(unread));
         if is_open {
             let mut all = self.0.lock();
@@ -77,15 +73,6 @@ impl OpenBodies {
             all.push(Arc::downgrade(&unread));
         }
         Frames(unread)
-    }
-
-    pub(super) fn are_more_than(&self, count: usize) -> bool {
-        self.0.lock().iter().filter(|it| it.strong_count() > 0).nth(count).is_some()
-    }
-
-    /// Returns whether at least `bytes` of one body were read.
-    pub(super) fn any_has_read(&self, bytes: usize) -> bool {
-        self.0.lock().iter().filter_map(Weak::upgrade).any(|it| it.lock().read >= bytes)
     }
 
     /// Joins the unread frames of each body.
