@@ -45,6 +45,10 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     assert_eq!(dotted.status(), Status::BAD_REQUEST);
     let other = with("0xSW:0x001", "verb", "batch").body(r#"[{"key": "Limit", "value": "1"}]"#);
     assert!(mesh.send(other).await.is_success());
+    // [EVT-10] The shop has authorized only the parent of the listed keys.
+    let list = with("0xS:0x001", "verb", "list").field(Field::new("include", "values").unwrap());
+    let list = String::from_utf8(mesh.send(list).await.body().unwrap().to_vec()).unwrap();
+    assert!(list.contains("Limit") && !list.contains("\"data\""), "{list}");
     let explain =
         ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target("0xS:orders:ADMIN")];
     mesh.shop.cmtpd(&explain).exited(1);
