@@ -13,7 +13,7 @@ pub use cmtp_base::clock::is_in_future;
 pub use cmtp_base::clock::micros;
 pub use cmtp_base::clock::now;
 pub use cmtp_base::clock::now_seconds;
-use futures::poll;
+use futures::{pending, poll};
 use jiff::Timestamp;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
@@ -42,10 +42,15 @@ pub async fn in_time<F: Future>(
     future: F,
 ) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
-    match poll!(&mut future) {
-        Poll::Ready(output) => Ok(output),
-        Poll::Pending => Box::pin(timeout_at(ends(), future)).await,
+    if let Poll::Ready(output) = poll!(&mut future) {
+        return Ok(output);
     }
+    // The future has the waker now. Another poll would cost time, and end a yield before other futures have run.
+    let once_woken = async move {
+        pending!();
+        future.await
+    };
+    Box::pin(timeout_at(ends(), once_woken)).await
 }
 
 /// Waits until the wall clock reaches `time`, even if it jumps there.
