@@ -1,10 +1,14 @@
 //! Thread pools for blocking work that would stall the threads that serve connections.
 
+mod batches;
+
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{LazyLock, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
+
+pub use self::batches::Batches;
 
 /// A pool for one kind of work. Threads start on demand and exit when idle.
 pub struct Pool {
@@ -23,9 +27,14 @@ impl Pool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
+        let running = self.runtime()?.spawn_blocking(work);
+        Ok(running.await?)
+    }
+
+    fn runtime(&self) -> io::Result<&Runtime> {
         let build = || (self.configure)(&mut Builder::new_current_thread()).build();
         match self.runtime.get_or_init(build) {
-            Ok(runtime) => Ok(runtime.spawn_blocking(work).await?),
+            Ok(runtime) => Ok(runtime),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
         }
     }
