@@ -14,6 +14,7 @@ use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::{ApiName, Headers};
+use cmtp_server_store::pool::Batches;
 use cmtp_server_store::refusal::{CallEnd, Refusal, headers_too_large};
 use cmtp_spec::{BusAuth, Status};
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
-use self::caller::groups_header;
+use self::caller::{SignatureHeaders, Unsigned, groups_header};
 pub(super) use self::error::ReplyError;
 use crate::config::{
     Config, Destination, NamedSubjects, NatsPrefix, RouteConfig, nats_prefixes, nats_subject,
@@ -60,8 +61,8 @@ pub struct Plain {
     /// The subjects that belong to other routes.
     of_others: Vec<NamedSubjects>,
     headers: NatsHeaders,
-    /// Whether the node signs the caller headers.
-    signs: bool,
+    /// Set if the node signs the caller headers.
+    signatures: Option<Batches<Unsigned, SignatureHeaders>>,
     /// [NAT-53] Whether the route lists `cmtp-groups`.
     passes_groups: bool,
     refusals_have_no_effect: bool,
@@ -124,7 +125,7 @@ impl Plain {
             api: NatsApi::of(route, skipped),
             of_others: config.subjects_of_others(route),
             headers: NatsHeaders::new(route),
-            signs: route.signs,
+            signatures: route.signs.then(Unsigned::queue),
             passes_groups: route.headers.iter().any(is_groups),
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
             body_max: config.body_max,
@@ -290,11 +291,12 @@ impl NatsRequest<'_> {
         let Self { service, upstream, subject, .. } = self;
         let is_write = call.target.is_write();
         let deadline = Instant::now() + call.time_left;
-        let mut result = upstream.requester.request(self.outgoing(call)?, deadline).await;
+        let request = self.outgoing(call).await?;
+        let mut result = upstream.requester.request(request, deadline).await;
         // [NAT-27] A read is sent once more. If NATS is down, the loss remains the cause.
         if !is_write && matches!(result, Err(RequestFailure::ConnectionLost)) {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            let request = self.outgoing(&Call { time_left, ..*call })?;
+            let request = self.outgoing(&Call { time_left, ..*call }).await?;
             match Box::pin(upstream.requester.request(request, deadline)).await {
                 Err(RequestFailure::Down | RequestFailure::Stalled) => {}
                 second => result = second,
@@ -311,21 +313,32 @@ impl NatsRequest<'_> {
     }
 
     /// Returns the request with the headers that name the caller.
-    fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
+    async fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
         let Self { service, subject, payload, .. } = self;
         let mut headers = service.headers.to_nats(&self.headers)?;
         for (name, value) in &self.further {
             headers.insert(*name, value.as_str());
         }
         let signer = self.upstream.requester.bus.keys.signer();
+        let user = self.door_user.as_deref();
         // [NAT-23] [NAT-24]
-        CallerHeaders::new(signer.keys.public(), call).insert_into(
-            &mut headers,
-            subject,
-            payload,
-            self.door_user.as_deref(),
-            service.signs.then_some(signer.as_ref()),
-        );
+        CallerHeaders::new(signer.keys.public(), call).insert_into(&mut headers, user);
+        if let Some(signatures) = &service.signatures {
+            let unsigned = Unsigned::new(signer, subject, &headers, payload, user.is_some());
+            // The calls of the HTTPS listener use all cores already.
+            let signed = if self.is_of_listener {
+                Some(unsigned.sign())
+            } else {
+                signatures.run(unsigned).await
+            };
+            let failed = || {
+                CallEnd::Undelivered
+                    .refusal("the node cannot sign the request", call.target.is_write())
+            };
+            for (name, value) in signed.ok_or_else(failed)? {
+                headers.insert(name, value);
+            }
+        }
         Ok(Outgoing {
             subject,
             headers,
