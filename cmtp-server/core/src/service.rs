@@ -8,6 +8,7 @@ pub mod input;
 pub mod order;
 pub mod plan;
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,6 +155,11 @@ impl Reply {
             ..Self::empty(Status::OK)
         }
     }
+}
+
+/// Boxes the future that `make` returns. `Box::pin` would build it on the stack, and then copy all of its states.
+pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), make()))
 }
 
 /// Creates a streamed `text/plain` reply.

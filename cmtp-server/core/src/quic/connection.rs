@@ -29,6 +29,7 @@ use crate::quic::fair_queue::FairQueue;
 use crate::quic::link::{InboundLink, is_link};
 use crate::quic::request::{self, RequestStream};
 use crate::quic::state::ConnectionState;
+use crate::service::boxed;
 use crate::transport::Transport;
 
 /// Serves a connection whose handshake has ended, until it closes.
@@ -147,10 +148,8 @@ pub async fn serve(
                 state.stream_opened(&pipeline.limits);
                 let stream =
                     RequestStream { send, recv, exchange: pipeline.traffic.exchanges.token() };
-                // Allocate first, so that the future is built in place and not moved.
-                let exchange =
-                    Box::write(Box::new_uninit(), exchange(&pipeline, &state, &connection, stream));
-                exchanges.push(AssertUnwindSafe(Box::into_pin(exchange)).catch_unwind());
+                let exchange = boxed(|| exchange(&pipeline, &state, &connection, stream));
+                exchanges.push(AssertUnwindSafe(exchange).catch_unwind());
             } else {
                 reject_stream(send, recv);
             }

@@ -14,11 +14,12 @@ use cmtp_server_builtin::evidence::proofs::Proofs;
 use cmtp_server_core::pipeline::exchange::unrecorded;
 use cmtp_server_core::pipeline::in_node::{Session, Unsealed, Users};
 use cmtp_server_core::pipeline::live::LiveConfig;
+use cmtp_server_core::service::boxed;
 use cmtp_server_node::Node;
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::{FieldIndex, Opcode};
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
 use crate::link::LinkKeys;
@@ -147,7 +148,7 @@ impl LocalNode for InProcess {
 
     fn execute(&self, request: LocalRequest) -> BoxFuture<'static, Result<(), Problem>> {
         let current = self.latest();
-        let execute = async move {
+        boxed(move || async move {
             let Current { node, live, session, users, .. } = &*current?;
             let result = session.respond(node.pipeline(), live, users, &request, None).await;
             result.map_err(|unsealed| match unsealed {
@@ -160,8 +161,7 @@ impl LocalNode for InProcess {
                         .with_unknown_outcome(opcode == Opcode::SW)
                 }
             })
-        };
-        execute.boxed()
+        })
     }
 }
 

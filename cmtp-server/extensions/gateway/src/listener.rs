@@ -29,6 +29,7 @@ use axum::Router;
 use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
 use cmtp_base::tls::is_handshake;
 use cmtp_client_door::{ConnectionEnd, HttpConnection};
+use cmtp_server_core::service::boxed;
 use cmtp_server_store::descriptors;
 use cmtp_server_store::share::networks::address_key;
 use futures::future::join_all;
@@ -195,7 +196,8 @@ impl Frontend {
             handover: handover.clone(),
         };
         let door = Arc::clone(self);
-        let router = Router::new().fallback(move |request| door.respond(connection, request));
+        let router =
+            Router::new().fallback(move |request| boxed(move || door.respond(connection, request)));
         let (invalid, status) = oneshot::channel();
         let stop = if self.retiring.is_cancelled() { &self.closing } else { &self.retiring };
         let idle_timeout = balancers.idle_timeout_of(peer);

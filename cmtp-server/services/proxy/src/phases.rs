@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cmtp_codec::input::InputLength;
 use cmtp_server_core::service::input::Input;
 use cmtp_server_core::service::plan::{Context, Extras, Outcome, Running, Work};
-use cmtp_server_core::service::{Call, Reply, check_reply};
+use cmtp_server_core::service::{Call, Reply, boxed, check_reply};
 use cmtp_server_core::telemetry::ClientSpan;
 use cmtp_server_core::upstream::trace::name_span;
 use cmtp_server_store::refusal::Refusal;
@@ -39,7 +39,7 @@ impl Work for HttpCall<'_> {
     {
         let Context { call, budget, input, span, tasks, is_callers_deadline, .. } = context;
         self.is_callers_deadline = is_callers_deadline;
-        Box::pin(async move {
+        boxed(move || async move {
             if self.kind.is_websocket() {
                 self.line.method = Method::GET;
             }

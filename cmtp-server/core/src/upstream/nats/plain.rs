@@ -33,7 +33,7 @@ use crate::service::plan::{
     Announced, CheckedHead, Context, Discovered, Extras, Handling, Head, Needs, Outcome, Plan,
     PlanRequest, Planner, Running, Work,
 };
-use crate::service::{Call, Reply, check_reply};
+use crate::service::{Call, Reply, boxed, check_reply};
 use crate::telemetry::ClientSpan;
 use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
@@ -244,7 +244,7 @@ impl Work for NatsRequest<'_> {
     where
         Self: 'a,
     {
-        Box::pin(async move {
+        boxed(move || async move {
             let span = ClientSpan::start(span, "dispatch", call.origin, Some(call.time_left));
             // A target route passes the caller's value unchanged.
             if self.service.api.is_some() {
