@@ -110,7 +110,7 @@ impl NatsPrefix {
     /// [NAT-31] Returns the subject of a valid `path`, if that is this prefix's path or lies below it.
     pub(crate) fn subject_of(&self, path: &str) -> Option<String> {
         let rest = below(path, &self.path)?.trim_end_matches('/');
-        Some(format!("{}{}", self.subject, rest.replace('/', ".")))
+        Some([self.subject.as_str(), rest.replace('/', ".").as_str()].concat())
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) struct NatsApi {
     pub(super) api: Api,
     pub(super) prefixes: Vec<NatsPrefix>,
     methods: Option<Vec<String>>,
+    /// The text of the pattern for the targets below the API's root.
+    below: String,
 }
 
 /// A request in NATS terms, and the targets that it needs.
@@ -39,8 +41,10 @@ impl NatsApi {
     /// Returns `None` for a target route.
     pub(super) fn of(route: &RouteConfig, skipped: &SkippedValues) -> Option<Self> {
         let Destination::PlainNats(nats) = route.service() else { return None };
+        let api = api_of(route)?;
         Some(Self {
-            api: Api::new(api_of(route)?, skipped),
+            api: Api::new(api, skipped),
+            below: api.name.below().to_string(),
             prefixes: nats_prefixes(route).to_vec(),
             methods: nats.methods.clone(),
         })
@@ -81,7 +85,10 @@ impl NatsApi {
         let is_stream = !streams.is_empty() && checked.path.is_listed_read(streams);
         let handling = Handling {
             // [NAT-34]
-            dispatch: Some((format!("{} {method} {path}", name.below()), BusAuth::PLAIN)),
+            dispatch: Some((
+                [self.below.as_str(), method, path.as_str()].join(" "),
+                BusAuth::PLAIN,
+            )),
             nats_subject: Some(subject.clone()),
             streams_writes: is_stream,
             reads_ahead: is_stream,
@@ -104,7 +111,7 @@ fn path_of(target: &Fqmn, origin: &Layer) -> Result<String, Refusal> {
         None => target.elements().skip(2).map(|it| it.decoded()).collect(),
     };
     match segments.iter().find(|it| !NatsRoute::is_token(it)) {
-        None => Ok(format!("/{}", segments.join("/"))),
+        None => Ok(["/", segments.join("/").as_str()].concat()),
         Some(empty) if empty.is_empty() => {
             Err(bad("this API is on NATS, so a path cannot have // or end with /"))
         }
