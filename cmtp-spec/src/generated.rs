@@ -594,7 +594,7 @@ pub mod limits {
     ///
     /// Unit: writes.
     pub const WRITES_CEILING: u64 = 16_777_216;
-    /// Highest value that an operator may set for `answer-memory-max`; allows `waiting-max` downloads on one route.
+    /// Highest value that an operator may set for `answer-memory-max`; allows 4,096 downloads on one route.
     ///
     /// Unit: bytes.
     pub const ANSWER_MEMORY_CEILING: u64 = 4_294_967_296;
@@ -653,7 +653,7 @@ pub mod limits {
     /// Maximum number of requests that only wait, for a stream's next bytes or the log's next checkpoint; these do not count as in flight.
     ///
     /// Unit: requests.
-    pub const WAITING_MAX: u64 = 4_096;
+    pub const WAITING_MAX: u64 = 8_192;
     /// Maximum memory for request bodies; fits 16 maximum-size bodies.
     ///
     /// Unit: bytes.

@@ -168,6 +168,16 @@ impl HeadVerdict {
         }
     }
 
+    /// Returns the name of an admitted request's route, if its service is outside the node.
+    pub(crate) fn outside_route<'l>(&self, live: &'l LiveConfig) -> Option<&'l str> {
+        let Self::Request { admission, .. } = self else { return None };
+        let route = match resolve::final_target(live, &admission.outcome.as_ref().ok()?.target) {
+            Some(target) => live.routes.find(&target),
+            None => live.routes.numbered(admission.derived.route?),
+        };
+        route.filter(|it| it.gateway.is_some()).map(|it| it.name.as_str())
+    }
+
     /// Whether the request is an admitted write.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Self::Request { admission: Admission { outcome: Ok(it), .. }, .. } if it.target.is_write())

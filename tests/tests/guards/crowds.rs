@@ -49,6 +49,25 @@ async fn a_stalled_api_leaves_request_slots_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_api_leaves_the_memory_for_bodies_to_another() {
+    // [LIM-16] The HTTPS listener's memory cannot be lowered, so it has a unit test.
+    const BODY: usize = 95_000;
+    let crowd = Crowd::start(PATHS[0], "body-memory-max = 2000000").await;
+    let user = crowd.user(0, &["stalled", "healthy"]).await;
+    // Together, these exceed the address's share of the node.
+    let mut held = Vec::new();
+    for count in 1..=12 {
+        held.push(user.upload("stalled", "POST", "never", BODY).await);
+        crowd.await_served(count.min(6)).await;
+    }
+    for size in [1, BODY] {
+        assert_eq!(user.upload("healthy", "POST", "small", size).await.await.0, 200);
+    }
+    // Five fit in the address's share of the route. One may exceed that, and one the route's share.
+    assert!(crowd.served() <= 7, "{} of {}", crowd.served(), held.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_wait_outside_memory_and_arrive_whole() {
     // [LIM-10] [LIM-16] [LIM-17]
     const CALLS: u64 = 64;

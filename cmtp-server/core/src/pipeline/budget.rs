@@ -8,7 +8,7 @@ use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::networks::address_key;
 use cmtp_server_store::share::pool::{Account, Exhausted, Kind, Portion, ResourcePool};
 use cmtp_server_store::share::response::{Arrival, ResponseMemory};
-use cmtp_server_store::share::routes::{RouteShares, RouteSlot};
+use cmtp_server_store::share::routes::{NodeCapacity, RouteBody, RouteShares, RouteSlot};
 use cmtp_server_store::weak_map::WeakMap;
 
 use crate::limits::Limits;
@@ -39,6 +39,7 @@ pub(crate) struct RequestBudget<'a> {
     budget: &'a Budget,
     account: &'a Arc<Account>,
     pub(crate) body: Portion<'a>,
+    route_body: Option<Box<RouteBody>>,
     /// From a different pool than `body`, so that requests and responses cannot deadlock.
     pub(crate) response: Portion<'a>,
     slot: Portion<'a>,
@@ -50,10 +51,16 @@ pub(crate) struct RequestBudget<'a> {
 impl Budget {
     pub(crate) fn new(limits: &Limits) -> Self {
         let in_flight = ResourcePool::new(Kind::InFlight, limits.in_flight_max);
+        let waiting = ResourcePool::new(Kind::Waiting, limits.waiting_max);
         Self {
-            routes: RouteShares::new(in_flight.clone(), limits.answer_memory_max),
+            routes: RouteShares::new(NodeCapacity {
+                in_flight: in_flight.clone(),
+                waiting: waiting.clone(),
+                body_memory_max: limits.body_memory_max,
+                answer_memory_max: limits.answer_memory_max,
+            }),
             in_flight,
-            waiting: ResourcePool::new(Kind::Waiting, limits.waiting_max),
+            waiting,
             bodies: ResourcePool::new(Kind::Bodies, limits.body_memory_max),
             inputs: ResourcePool::new(Kind::Service, limits.body_memory_max / 2),
             responses: ResourcePool::new(Kind::Responses, limits.answer_memory_max),
@@ -99,6 +106,7 @@ impl Budget {
             response: self.responses.portion(account),
             slot: self.in_flight.portion(account),
             route_slot: None,
+            route_body: None,
             is_waiting: false,
         }
     }
@@ -116,6 +124,21 @@ impl RequestBudget<'_> {
         Ok(())
     }
 
+    /// [LIM-16] Counts the body for the route `name` too.
+    pub(crate) fn count_body_for(&mut self, name: &str) {
+        self.route_body = Some(Box::new(self.budget.routes.body(name, self.account)));
+    }
+
+    /// [LIM-10] Waits until the body may have `bytes`.
+    pub(crate) async fn reserve_body(&mut self, bytes: usize) {
+        if let Some(of_route) = &mut self.route_body
+            && !of_route.try_reserve(bytes)
+        {
+            Box::pin(of_route.wait_for(bytes)).await;
+        }
+        self.body.reserve(bytes).await;
+    }
+
     /// [LIM-17] Charges a complete response of `bytes`. Only that of a read may be rejected.
     pub(crate) fn charge(
         &mut self,
@@ -130,7 +153,10 @@ impl RequestBudget<'_> {
     pub(crate) fn start_waiting(&mut self) -> Result<(), Refusal> {
         let mut slot = self.budget.waiting.portion(self.account);
         slot.take(1).map_err(|exhausted| no_slot(exhausted, "that wait"))?;
-        (self.slot, self.route_slot, self.is_waiting) = (slot, None, true);
+        if let Some(of_route) = &mut self.route_slot {
+            self.budget.routes.start_waiting(of_route)?;
+        }
+        (self.slot, self.is_waiting) = (slot, true);
         Ok(())
     }
 }

@@ -7,7 +7,6 @@ use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Layer, Li
 use cmtp_server_store::clock::in_time;
 use cmtp_server_store::refusal::Refusal;
 use cmtp_server_store::share::connection::MemoryPermit;
-use cmtp_server_store::share::pool::Portion;
 use cmtp_spec::{FrameType, Status, binding};
 use quinn::RecvStream;
 use tokio::time::Instant;
@@ -25,7 +24,7 @@ pub(crate) struct Incoming<'a, 'n> {
     limits: &'n Limits,
     state: &'a ConnectionState,
     head_memory: MemoryPermit<'a>,
-    body_memory: &'a mut Portion<'n>,
+    pub(super) share: &'a mut RequestBudget<'n>,
     reader: FrameReader,
     assembler: Assembler,
     auth: Option<Auth>,
@@ -54,7 +53,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             limits,
             state,
             head_memory: state.heads.hold(),
-            body_memory: &mut share.body,
+            share,
             reader: FrameReader::default(),
             assembler: if state.credentials.peer.is_some() {
                 assembler.on_link()
@@ -259,7 +258,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             let body = usize::try_from(self.body_length).unwrap_or(usize::MAX);
             // A complete body must not wait for memory just to read its END.
             let more = if self.reader.next_type() == Some(FrameType::END) { 0 } else { frame };
-            in_time(ends, self.body_memory.reserve(body.saturating_add(more))).await
+            in_time(ends, self.share.reserve_body(body.saturating_add(more))).await
         } else {
             // Reserve the whole frame, so that two half-read heads cannot deadlock.
             in_time(ends, self.head_memory.reserve(frame)).await

@@ -137,6 +137,9 @@ async fn respond<'n>(
         let is_open = !verdict.is_rejected() && verdict.body_max().is_none();
         if is_open && request.has_body_above(SMALL_BODY_MAX).await? {
             pipeline.evaluate_large(&live, credentials, request.head()?.origin, &mut verdict);
+            if let Some(route) = verdict.outside_route(&live) {
+                request.share.count_body_for(route);
+            }
         }
         if let Some(body_max) = verdict.body_max() {
             request.limit_body(body_max);

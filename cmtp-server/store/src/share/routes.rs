@@ -5,19 +5,26 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::OwnedMutexGuard;
 
 use crate::refusal::Refusal;
 use crate::share::is_fair;
-use crate::share::pool::{Kind, Portion, ResourcePool};
+use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
 /// The shares of the routes to services outside the node. They are found by name, and so outlast a reload.
 #[derive(Debug)]
 pub struct RouteShares {
-    /// The node's slots for requests in flight.
-    slots: ResourcePool,
-    /// The bytes of responses that one route may hold.
-    memory_max: u64,
+    node: NodeCapacity,
     by_name: RwLock<BTreeMap<String, Arc<RouteShare>>>,
+}
+
+/// The slots and the bytes that all routes share.
+#[derive(Debug)]
+pub struct NodeCapacity {
+    pub in_flight: ResourcePool,
+    pub waiting: ResourcePool,
+    pub body_memory_max: u64,
+    pub answer_memory_max: u64,
 }
 
 /// One request's part of its route's slots, released on drop.
@@ -25,12 +32,25 @@ pub struct RouteShares {
 pub struct RouteSlot {
     route: Arc<RouteShare>,
     address: IpAddr,
+    is_waiting: bool,
+}
+
+/// One request's part of its route's memory for bodies, released on drop.
+#[derive(Debug)]
+pub struct RouteBody {
+    portion: Portion<'static>,
+    route: Arc<RouteShare>,
+    exemption: Option<OwnedMutexGuard<()>>,
 }
 
 #[derive(Debug)]
 struct RouteShare {
-    usage: Mutex<Usage>,
-    memory: ResourcePool,
+    in_flight: Mutex<Usage>,
+    waiting: Mutex<Usage>,
+    responses: ResourcePool,
+    bodies: ResourcePool,
+    /// Its holder may exceed `bodies`, or partly received bodies could block each other.
+    exemption: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -49,9 +69,9 @@ struct AddressUsage {
 }
 
 impl RouteShares {
-    /// Gives each route a share of `slots`, and half of `answer_memory_max`.
-    pub fn new(slots: ResourcePool, answer_memory_max: u64) -> Self {
-        Self { slots, memory_max: answer_memory_max.div_ceil(2), by_name: RwLock::default() }
+    /// Gives each route a share of the node's slots, and half of its memory.
+    pub fn new(node: NodeCapacity) -> Self {
+        Self { node, by_name: RwLock::default() }
     }
 
     /// [LIM-16] Counts a request that has one of the node's slots for the route `name`, and with it the
@@ -59,25 +79,51 @@ impl RouteShares {
     pub fn enter(&self, name: &str, response: &mut Portion<'_>) -> Result<RouteSlot, Refusal> {
         let route = self.find(name);
         let address = response.account().address();
-        route.usage.lock().add(address, self.slots.free() + 1)?;
-        response.count_for(&route.memory);
-        Ok(RouteSlot { route, address })
+        route.in_flight.lock().add(address, self.node.in_flight.free() + 1, "in flight")?;
+        response.count_for(&route.responses);
+        Ok(RouteSlot { route, address, is_waiting: false })
+    }
+
+    /// [LIM-16] Exchanges the `slot` of a request that has got one of the node's waiting slots.
+    pub fn start_waiting(&self, slot: &mut RouteSlot) -> Result<(), Refusal> {
+        slot.route.waiting.lock().add(slot.address, self.node.waiting.free() + 1, "that wait")?;
+        slot.usage().lock().remove(slot.address);
+        slot.is_waiting = true;
+        Ok(())
+    }
+
+    /// [LIM-16] Returns an empty charge for a body on its way to the route `name`.
+    pub fn body(&self, name: &str, account: &Arc<Account>) -> RouteBody {
+        let route = self.find(name);
+        let portion = route.bodies.portion(account).sibling();
+        RouteBody { portion, route, exemption: None }
     }
 
     /// Returns a warning for each route that has used its share. One busy address causes none.
     pub fn warnings(&self) -> Vec<String> {
-        let free = self.slots.free();
+        let free = self.node.in_flight.free();
+        let free_waiting = self.node.waiting.free();
         let mut warnings = Vec::new();
         for (name, route) in &*self.by_name.read() {
-            let usage = route.usage.lock();
-            if usage.has_rejected && 2 * usage.room(free) < usage.held {
+            if route.waiting.lock().is_used_up(free_waiting) {
+                warnings.push(format!(
+                    "{name} has used its share of limits.waiting-max, and further streams get 503"
+                ));
+            }
+            if route.bodies.is_scarce() {
+                warnings.push(format!(
+                    "{name} has used its share of limits.body-memory-max, and its large requests wait"
+                ));
+            }
+            let usage = route.in_flight.lock();
+            if usage.is_used_up(free) {
                 warnings.push(format!(
                     "{name} has used its share of limits.in-flight-max, and further calls get 503: \
                      {} calls wait for its service, or for their callers to read",
                     usage.held
                 ));
             }
-            if route.memory.is_scarce() {
+            if route.responses.is_scarce() {
                 warnings.push(format!(
                     "{name} has used its share of limits.answer-memory-max, and its large responses wait"
                 ));
@@ -90,8 +136,14 @@ impl RouteShares {
         if let Some(route) = self.by_name.read().get(name) {
             return Arc::clone(route);
         }
-        let memory = ResourcePool::new(Kind::Service, self.memory_max);
-        let new = Arc::new(RouteShare { usage: Mutex::default(), memory });
+        let half = |max: u64| ResourcePool::new(Kind::Service, max.div_ceil(2));
+        let new = Arc::new(RouteShare {
+            in_flight: Mutex::default(),
+            waiting: Mutex::default(),
+            responses: half(self.node.answer_memory_max),
+            bodies: half(self.node.body_memory_max),
+            exemption: Arc::default(),
+        });
         Arc::clone(self.by_name.write().entry(name.to_owned()).or_insert(new))
     }
 }
@@ -99,21 +151,46 @@ impl RouteShares {
 impl RouteSlot {
     /// [LIM-17] Closes the route to the address, until the result is dropped.
     pub(super) fn overdraw(&self) -> Arc<()> {
-        let mut usage = self.route.usage.lock();
+        let mut usage = self.usage().lock();
         let own = usage.by_address.entry(self.address).or_default();
         let overdraft = own.overdrafts.upgrade().unwrap_or_default();
         own.overdrafts = Arc::downgrade(&overdraft);
         overdraft
     }
+
+    fn usage(&self) -> &Mutex<Usage> {
+        if self.is_waiting { &self.route.waiting } else { &self.route.in_flight }
+    }
 }
 
 impl Drop for RouteSlot {
     fn drop(&mut self) {
-        self.route.usage.lock().remove(self.address);
+        self.usage().lock().remove(self.address);
+    }
+}
+
+impl RouteBody {
+    /// Grows the charge to `bytes` in total, and returns `false` if it would have to wait.
+    pub fn try_reserve(&mut self, bytes: usize) -> bool {
+        self.exemption.is_some() || self.portion.try_reserve(bytes)
+    }
+
+    /// Waits for the `bytes` that [`Self::try_reserve`] did not get.
+    pub async fn wait_for(&mut self, bytes: usize) {
+        let exemption = Arc::clone(&self.route.exemption);
+        self.exemption = tokio::select! {
+            biased;
+            () = self.portion.reserve(bytes) => None,
+            exemption = exemption.lock_owned() => Some(exemption),
+        };
     }
 }
 
 impl Usage {
+    fn is_used_up(&self, free: u64) -> bool {
+        self.has_rejected && 2 * self.room(free) < self.held
+    }
+
     /// Returns how many of the node's `free` slots the route may still take.
     fn room(&self, free: u64) -> u64 {
         match self.held {
@@ -122,7 +199,7 @@ impl Usage {
         }
     }
 
-    fn add(&mut self, address: IpAddr, free: u64) -> Result<(), Refusal> {
+    fn add(&mut self, address: IpAddr, free: u64, which: &str) -> Result<(), Refusal> {
         let busy = |detail: &str| Refusal::unavailable(detail).after(1);
         let own = self.by_address.get(&address);
         if own.is_some_and(|it| it.overdrafts.strong_count() > 0) {
@@ -131,9 +208,11 @@ impl Usage {
         let room = self.room(free);
         if !is_fair(own.map_or(0, |it| it.held), 1, room) {
             self.has_rejected = true;
-            return Err(busy(match room {
-                0 => "this route has reached its limit of requests in flight",
-                _ => "your address has reached its limit of requests in flight on this route",
+            return Err(busy(&match room {
+                0 => format!("this route has reached its limit of requests {which}"),
+                _ => {
+                    format!("your address has reached its limit of requests {which} on this route")
+                }
             }));
         }
         self.held += 1;
@@ -161,10 +240,18 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::share::pool::Account;
 
     fn account(last: u8) -> Arc<Account> {
         Arc::new(Account::new([192, 0, 2, last].into(), Arc::default()))
+    }
+
+    fn routes(in_flight: &ResourcePool, waiting: &ResourcePool) -> RouteShares {
+        RouteShares::new(NodeCapacity {
+            in_flight: in_flight.clone(),
+            waiting: waiting.clone(),
+            body_memory_max: 100,
+            answer_memory_max: 100,
+        })
     }
 
     #[test]
@@ -172,7 +259,7 @@ mod tests {
         // [LIM-16]
         let slots = ResourcePool::new(Kind::InFlight, 32);
         let memory = ResourcePool::new(Kind::Responses, 100);
-        let routes = RouteShares::new(slots.clone(), 100);
+        let routes = routes(&slots, &ResourcePool::new(Kind::Waiting, 32));
         let fill = |name: &str, account: &Arc<Account>| {
             Vec::from_iter(iter::from_fn(|| {
                 let mut slot = slots.portion(account).sibling();
@@ -192,10 +279,49 @@ mod tests {
     }
 
     #[test]
+    fn stalled_streams_leave_waiting_slots_to_other_routes() {
+        // [LIM-12] [LIM-16]
+        let waiting = ResourcePool::new(Kind::Waiting, 32);
+        let memory = ResourcePool::new(Kind::Responses, 100);
+        let routes = routes(&ResourcePool::new(Kind::InFlight, 2), &waiting);
+        let open = |name: &str, last: u8| {
+            let account = account(last);
+            let mut of_route = routes.enter(name, &mut memory.portion(&account)).unwrap();
+            let mut slot = waiting.portion(&account).sibling();
+            slot.take(1).unwrap();
+            routes.start_waiting(&mut of_route).ok().map(|()| (of_route, slot))
+        };
+        let streams = Vec::from_iter((0..40).filter_map(|last| open("shop", last)));
+        assert_eq!(streams.len(), 16);
+        assert!(routes.warnings().concat().contains("limits.waiting-max"));
+        assert!(open("pay", 0).is_some());
+        drop(streams);
+        assert!(routes.warnings().is_empty() && open("shop", 0).is_some());
+    }
+
+    #[test]
+    fn partly_received_bodies_exceed_their_routes_share_in_turn() {
+        // [LIM-16]
+        let routes =
+            routes(&ResourcePool::new(Kind::InFlight, 32), &ResourcePool::new(Kind::Waiting, 32));
+        let grow = |body: &mut RouteBody, bytes: usize| {
+            body.try_reserve(bytes) || body.wait_for(bytes).now_or_never().is_some()
+        };
+        let mut bodies = [1, 2, 3].map(|last| routes.body("shop", &account(last)));
+        assert_eq!(bodies.each_mut().map(|it| grow(it, 16)), [true; 3]);
+        assert_eq!(bodies.each_mut().map(|it| grow(it, 40)), [true, false, false]);
+        assert!(routes.body("pay", &account(1)).try_reserve(40));
+        let [first, mut second, _third] = bodies;
+        drop(first);
+        assert!(grow(&mut second, 40));
+    }
+
+    #[test]
     fn unread_responses_leave_memory_to_other_routes() {
         // [LIM-16]
         let memory = ResourcePool::new(Kind::Responses, 100);
-        let routes = RouteShares::new(ResourcePool::new(Kind::InFlight, 32), 100);
+        let routes =
+            routes(&ResourcePool::new(Kind::InFlight, 32), &ResourcePool::new(Kind::Waiting, 32));
         let reserve = |name: &str, last: u8| {
             let mut response = memory.portion(&account(last)).sibling();
             routes.enter(name, &mut response).unwrap();

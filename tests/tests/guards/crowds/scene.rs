@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use cmtp_codec::{Link, SigningKey};
 use cmtp_tests::session::fresh_address;
-use cmtp_tests::wire::{Wire, signed};
+use cmtp_tests::wire::{Wire, salt, signed};
 use cmtp_tests::{NatsServer, Node, OutputExt, reserve_port, round_trip, until};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -129,11 +129,25 @@ impl Crowd {
 impl User<'_> {
     /// Sends a request for a response of the `kind` that [`body_of`] makes.
     pub(super) async fn send(&self, api: &str, method: &str, kind: &str) -> Response<'_> {
+        self.upload(api, method, kind, 0).await
+    }
+
+    /// Like [`Self::send`], with a body of `size` bytes. Only the NATS service reads a body.
+    pub(super) async fn upload(
+        &self,
+        api: &str,
+        method: &str,
+        kind: &str,
+        size: usize,
+    ) -> Response<'_> {
+        let body = "x".repeat(size);
         let Crowd { key, token, listener, .. } = self.crowd;
         let folder = method.to_lowercase();
         if let Some(wire) = &self.wire {
             let opcode = if method == "POST" { "0xSW" } else { "0xS" };
-            let origin = signed(wire.origin(key, &format!("{opcode}:{api}:{folder}:{kind}")), key);
+            let origin = wire.origin(key, &format!("{opcode}:{api}:{folder}:{kind}"));
+            let origin =
+                signed(if size > 0 { origin.with_body(salt(), body) } else { origin }, key);
             let recv = wire.send(&[wire.auth(token, key)], &origin).await;
             let read = async move {
                 let answer = wire.read_answer(recv, &origin).await.answer();
@@ -153,7 +167,7 @@ impl User<'_> {
         let mut stream = socket.connect(*listener).await.unwrap();
         let request = format!(
             "{method} /{folder}/{kind} HTTP/1.1\r\nhost: {api}.test\r\nx-api-key: {}\r\n\
-             content-length: 0\r\nconnection: close\r\n\r\n",
+             content-length: {size}\r\nconnection: close\r\n\r\n{body}",
             self.keys[api]
         );
         stream.write_all(request.as_bytes()).await.unwrap();

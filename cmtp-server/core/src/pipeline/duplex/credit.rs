@@ -94,6 +94,6 @@ impl AsRef<[u8]> for Credit {
 
 /// One piece each for the caller, the network, the journal and the service.
 const PLACES: usize = 4;
-/// Needs no reservation: all of `waiting-max` calls hold 64 MiB at most.
+/// Needs no reservation: all of `waiting-max` calls hold 128 MiB at most.
 const SIZE_MIN: u64 = 4 << 10;
 const SIZE_MAX: u64 = 512 << 10;
