@@ -73,6 +73,8 @@ pub struct Gateway {
     allows_cors: bool,
     /// Derives the owner of a proof from its user.
     owners: RandomState,
+    /// The API's share of a memory that has several gateways.
+    api_memory: Option<Arc<Memory>>,
     upkeep: Option<Upkeep>,
 }
 
@@ -91,6 +93,7 @@ enum Mapping {
 struct GatewayParts {
     scope: Scope,
     memory: Arc<Memory>,
+    api_memory: Option<Arc<Memory>>,
     allows_cors: bool,
     record_recent: bool,
     upkeep: Option<Upkeep>,
@@ -114,6 +117,7 @@ impl Gateway {
         let parts = GatewayParts {
             scope,
             memory: Arc::default(),
+            api_memory: None,
             allows_cors,
             record_recent,
             upkeep,
@@ -144,6 +148,7 @@ impl Gateway {
         let parts = GatewayParts {
             scope,
             memory: Arc::default(),
+            api_memory: None,
             allows_cors: false,
             record_recent: false,
             upkeep: Some(upkeep),
@@ -153,7 +158,8 @@ impl Gateway {
     }
 
     fn assemble(parts: GatewayParts, mapping: impl FnOnce(Arc<Context>) -> Mapping) -> Arc<Self> {
-        let GatewayParts { scope, memory, allows_cors, record_recent, upkeep, warn } = parts;
+        let GatewayParts { scope, memory, api_memory, allows_cors, record_recent, upkeep, warn } =
+            parts;
         let closing = CancellationToken::new();
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
@@ -169,7 +175,15 @@ impl Gateway {
             });
             let mapping = mapping(Arc::clone(&context));
             let recent = context.recent.handle();
-            Self { recent, context, mapping, allows_cors, owners: RandomState::new(), upkeep }
+            Self {
+                recent,
+                context,
+                mapping,
+                allows_cors,
+                owners: RandomState::new(),
+                api_memory,
+                upkeep,
+            }
         })
     }
 
@@ -211,7 +225,8 @@ impl Gateway {
 
     /// Creates the share of the user that `key` stands for. Use it for all of their requests.
     pub fn share(&self, key: impl Hash) -> Share {
-        Share { memory: self.context.memory.child(), owner: self.owners.hash_one(key).max(1) }
+        let memory = self.context.memory.child(self.api_memory.clone());
+        Share { memory, owner: self.owners.hash_one(key).max(1) }
     }
 
     /// Forwards a request to the API on behalf of `user`.
@@ -422,6 +437,7 @@ impl Gateway {
         let parts = GatewayParts {
             scope,
             memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
+            api_memory: Some(Memory::of_api()),
             allows_cors: false,
             record_recent: false,
             upkeep: None,

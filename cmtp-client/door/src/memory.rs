@@ -18,6 +18,7 @@ use crate::problem::Problem;
 /// exceeded, new requests wait.
 ///
 /// Each user of a shared door has a child with a lower limit, whose charges count for the parent too.
+/// In a node, the large uploads to each API also count for a memory of half the size.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     used: AtomicUsize,
@@ -30,6 +31,9 @@ pub(super) struct Memory {
     /// Its holder may exceed the limit, or partial bodies could block each other.
     overdraft: Arc<Mutex<()>>,
     parent: Option<Arc<Self>>,
+    /// The memory of a user's API, if several may share the parent.
+    api: Option<Arc<Self>>,
+    is_api: bool,
 }
 
 /// A part of [`Memory`], released on drop.
@@ -42,11 +46,17 @@ pub(super) struct Charge {
     is_response: bool,
     overdraft: Option<OwnedMutexGuard<()>>,
     parents_overdraft: Option<OwnedMutexGuard<()>>,
+    of_api: Option<Box<Self>>,
 }
 
 impl Memory {
-    pub(super) fn child(self: &Arc<Self>) -> Arc<Self> {
-        Arc::new(Self { parent: Some(Arc::clone(self)), ..Self::default() })
+    /// [LIM-16] Creates the share of one API.
+    pub(super) fn of_api() -> Arc<Self> {
+        Arc::new(Self { is_api: true, ..Self::default() })
+    }
+
+    pub(super) fn child(self: &Arc<Self>, api: Option<Arc<Self>>) -> Arc<Self> {
+        Arc::new(Self { parent: Some(Arc::clone(self)), api, ..Self::default() })
     }
 
     fn root(&self) -> &Self {
@@ -82,6 +92,7 @@ impl Memory {
     /// Returns whether bodies are waiting for the memory of a shared door.
     pub(super) fn is_scarce(&self) -> bool {
         Arc::strong_count(&self.root().waiters) > 1
+            || self.api.as_ref().is_some_and(|api| api.is_scarce())
     }
 
     /// Fails if a user has too many unread responses to be sent another of `bytes`.
@@ -124,6 +135,7 @@ impl Charge {
             is_response: false,
             overdraft: None,
             parents_overdraft: None,
+            of_api: None,
         }
     }
 
@@ -136,10 +148,15 @@ impl Charge {
     fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let more = bytes.saturating_sub(self.bytes);
         let memory = &self.memory;
-        // The holder of the parent's overdraft must not wait for a body that waits for it.
-        let is_exempt = self.overdraft.is_some() || self.parents_overdraft.is_some();
+        // The holder of the API's or the parent's overdraft must not wait for a body that waits for it.
+        let is_exempt = self.overdraft.is_some()
+            || self.parents_overdraft.is_some()
+            || self.of_api.as_ref().is_some_and(|it| it.overdraft.is_some());
         if memory.parent.is_none() {
-            memory.try_add(more, |total| total <= BYTES_MAX || is_exempt).ok_or_else(exhausted)?;
+            let max = if memory.is_api { BYTES_MAX / 2 } else { BYTES_MAX };
+            memory
+                .try_add(more, |total| total <= max || is_exempt)
+                .ok_or_else(|| exhausted(max))?;
             self.bytes += more;
             return Ok(());
         }
@@ -180,6 +197,16 @@ impl Charge {
         let more = bytes.saturating_sub(self.bytes - self.excess);
         // The large bodies of others do not delay a light user.
         let is_light = self.memory.used.load(Ordering::Acquire) < LIGHT_MAX;
+        if !is_light
+            && self.parents_overdraft.is_none()
+            && let Some(api) = &self.memory.api
+        {
+            let of_api = self.of_api.get_or_insert_with(|| Box::new(Self::new(api)));
+            if of_api.grow(bytes).is_err() {
+                let _waiting = Arc::clone(&api.waiters);
+                Box::pin(of_api.extend(bytes)).await?;
+            }
+        }
         let waiting = async {
             loop {
                 let released = pin!(parent.released.notified());
@@ -195,7 +222,7 @@ impl Charge {
                 }
             }
         };
-        timeout(WAIT, waiting).await.map_err(|_elapsed| exhausted())
+        timeout(WAIT, waiting).await.map_err(|_elapsed| exhausted(BYTES_MAX))
     }
 }
 
@@ -225,10 +252,10 @@ impl AsRef<[u8]> for ChargedBody {
     }
 }
 
-fn exhausted() -> Problem {
+fn exhausted(max: usize) -> Problem {
     Problem::unavailable(format!(
         "the door already holds its limit of {} MiB of bodies; send fewer large requests at a time",
-        BYTES_MAX >> 20
+        max >> 20
     ))
 }
 
@@ -261,7 +288,7 @@ mod tests {
     #[tokio::test]
     async fn unread_responses_stop_only_their_own_user() {
         let door = Arc::<Memory>::default();
-        let (eve, ada) = (door.child(), door.child());
+        let (eve, ada) = (door.child(None), door.child(None));
         let small = Bytes::from(vec![0; 60_000]);
         let unread: Vec<_> = (0..10_000).map(|_| eve.charge(small.clone())).collect();
         assert!(eve.reserve(0).now_or_never().is_none() && eve.check_share(UNCHARGED).is_err());
@@ -276,7 +303,7 @@ mod tests {
     #[tokio::test]
     async fn bodies_of_unknown_length_take_turns() {
         let door = Arc::<Memory>::default();
-        for (memory, max) in [(door.child(), USER_MAX), (door, BYTES_MAX)] {
+        for (memory, max) in [(door.child(None), USER_MAX), (door, BYTES_MAX)] {
             let mut parts = [(); 3].map(|()| memory.reserve(0).now_or_never().unwrap().unwrap());
             let mut grow =
                 |bytes| parts.each_mut().map(|it| it.arrived(bytes).now_or_never().is_some());
@@ -289,9 +316,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_stalled_api_leaves_memory_to_another() {
+        // [LIM-16]
+        let door = Arc::<Memory>::default();
+        let upload = |api: &Arc<Memory>| {
+            let user = door.child(Some(Arc::clone(api)));
+            let mut charge = user.reserve(USER_MAX).now_or_never().unwrap().unwrap();
+            let has_room = charge.arrived(USER_MAX).now_or_never().is_some();
+            has_room.then_some(charge)
+        };
+        let shop = Memory::of_api();
+        let stalled: Vec<_> = (0..20).filter_map(|_| upload(&shop)).collect();
+        assert_eq!(stalled.len(), BYTES_MAX / 2 / USER_MAX + 1);
+        assert!(upload(&Memory::of_api()).is_some());
+        drop(stalled);
+        assert!([door, shop].iter().all(|memory| memory.used.load(Ordering::Acquire) == 0));
+    }
+
+    #[tokio::test]
     async fn only_bytes_that_have_arrived_count_for_the_door() {
         let door = Arc::<Memory>::default();
-        let reserve = || door.child().reserve(USER_MAX).now_or_never().unwrap().unwrap();
+        let reserve = || door.child(None).reserve(USER_MAX).now_or_never().unwrap().unwrap();
         let mut uploads: Vec<_> = (0..100).map(|_| reserve()).collect();
         assert_eq!(door.used.load(Ordering::Acquire), 0);
         // One more than fit may finish, so that full memory is no deadlock.

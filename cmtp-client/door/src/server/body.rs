@@ -232,13 +232,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_body_needs_progress_and_memory_that_nobody_waits_for() {
         let door = Arc::<Memory>::default();
-        let read = async |body| read_body(body, u64::MAX, &door.child()).await.map(|it| it.0.len());
+        let read =
+            async |body| read_body(body, u64::MAX, &door.child(None)).await.map(|it| it.0.len());
         assert_eq!(read(slow(PROGRESS)).await.unwrap(), 8 * PROGRESS);
         assert!(read(slow(100)).await.unwrap_err().to_string().contains("less than 64 KiB"));
 
         let mut holders = Vec::new();
         for _ in 0..2 {
-            let mut charge = door.child().reserve(300 << 20).await.unwrap();
+            let mut charge = door.child(None).reserve(300 << 20).await.unwrap();
             holders.push(tokio::spawn(
                 async move { charge.arrived(300 << 20).await.map(|()| charge) },
             ));
