@@ -4,6 +4,7 @@
 //! groups are loaded from the journal and the index, and unfinished messages are closed.
 
 pub mod key_names;
+pub mod parsed_policies;
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use cmtp_server_store::settings::Version;
 use cmtp_spec::EntryType;
 
 use crate::Node;
+use crate::epoch::parsed_policies::ParsedPolicies;
 use crate::error::{NodeError, unless_full};
 use crate::monitor::Counters;
 use crate::open::Foundation;
@@ -43,6 +45,7 @@ pub struct Standby {
     pub replica: Arc<Replica>,
     /// The member's own configuration.
     pub local: Config,
+    pub policies: ParsedPolicies,
     services: Services,
     pub(super) counters: Counters,
     bus: Option<Bus>,
@@ -82,7 +85,17 @@ impl Standby {
         bus.iter().for_each(Bus::share_with_members);
         // An error is reported when it matters, at the start of an epoch.
         let issuers = Issuers::open(&config).unwrap_or_default();
-        Ok(Self { replica, local, services, counters, bus, issuers, past: Arc::new(past) })
+        let policies = ParsedPolicies::new();
+        Ok(Self {
+            replica,
+            local,
+            policies,
+            services,
+            counters,
+            bus,
+            issuers,
+            past: Arc::new(past),
+        })
     }
 
     /// Returns the free disk space below which only urgent entries are accepted, in bytes: enough to
@@ -115,7 +128,7 @@ impl Standby {
     pub fn check(&self, settings: &SharedSettings) -> Result<(), NodeError> {
         let config = with_shared(&self.local, &settings.config)?;
         config.check()?;
-        Policies::from_note(&settings.policy)?;
+        self.policies.parse(&settings.policy)?;
         reopen_issuers(&self.issuers, &config)?;
         let keys = self.replica.journal().signing();
         settings.checked_peers(&keys.public())?;
@@ -146,7 +159,7 @@ impl Standby {
         let config = with_shared(&self.local, &settings.config)?;
         let (keys, history) = (replica.journal().signing(), replica.storage.history());
         let settings = settings.with_listener(&config, &keys)?;
-        let policies = Policies::from_note(&settings.policy)?;
+        let policies = self.policies.parse(&settings.policy)?;
         replica.check_current(&keys).map_err(RebuildError::from)?;
         let RecoveredState { notes, grants, erased, unfinished } =
             RecoveredState::load(&history, replica.index(), now())?;
@@ -210,9 +223,8 @@ impl Standby {
         let config = with_shared(&self.local, &settings.config)?;
         let settings = settings.clone().with_listener(&config, &node.pipeline.iam.keys.get())?;
         let iam = &node.pipeline.iam;
-        let active = iam.policies.get();
-        let policies = Policies::from_note_reusing(&settings.policy, &[active.policies()])?;
-        policies.check(active.policies())?;
+        let policies = self.policies.parse(&settings.policy)?;
+        policies.check(iam.policies.get().policies())?;
         let peers = settings.checked_peers(&node.did())?;
         let live = live(&config, &node.backends, &node.pipeline.live().issuers, &iam.keys.get())?;
         let notes = NodeNotes::read(self.replica.index()).map_err(RebuildError::from)?;

@@ -43,6 +43,10 @@ pub struct Admin {
 pub struct Plan {
     current: SharedSettings,
     new: SharedSettings,
+    /// The texts of the [`PARTS`] of `current`.
+    before: [String; 3],
+    /// The texts of the [`PARTS`] of `new`.
+    after: [String; 3],
     baseline: Baseline,
     /// The first part that the plan changes, although this machine lacks its last change.
     outdated: Option<&'static str>,
@@ -136,23 +140,28 @@ impl Admin {
     pub async fn plan(&self, config: &Config, has_config: bool) -> Result<Plan, ClusterError> {
         let current: SharedSettings = self.command(LeaderCommand::Settings).await?;
         let mut new = current.clone();
-        if config.policy.is_some() || config.policy_folder().exists() {
+        let before = parts_of(&current);
+        let has_policies = config.policy.is_some() || config.policy_folder().exists();
+        if has_policies {
             new.policy = SharedSettings::policy_of(config)?;
         }
         if config.data.join(PEERS).exists() {
             new.peers = SharedSettings::peers_of(config)?;
         }
-        if has_config && shared_part(&config.to_toml()) != shared_part(&current.config) {
+        if has_config && shared_part(&config.to_toml()) != before[0] {
             new.config = config.to_toml();
             if let Some(keys) = api_keys_of(&current.config).map_err(NodeError::from)? {
                 new.config = with_api_keys(&new.config, &keys).map_err(NodeError::from)?;
             }
         }
         let baseline = Baseline::of(&config.data);
-        let own = own_parts(config, has_config);
-        baseline.record(&current, &own);
-        let outdated = changes(&current, &new).find(|it| !baseline.has(it.part, &it.current));
-        Ok(Plan { outdated: outdated.map(|it| it.part), current, new, baseline, own })
+        let own = own_parts(config, has_config, has_policies.then_some(new.policy.as_slice()));
+        baseline.record(&before, &own);
+        let after = parts_of(&new);
+        let outdated = changes(&before, &after)
+            .find(|it| !baseline.has(it.part, it.current))
+            .map(|it| it.part);
+        Ok(Plan { current, new, before, after, baseline, outdated, own })
     }
 
     /// [DOR-25] Returns the API keys of each public API, and of each API that once was.
@@ -189,7 +198,7 @@ impl Admin {
     /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
     /// the members that could not be asked. Fails if that might undo a change from another machine.
     pub async fn apply(&self, plan: Plan) -> Result<Vec<u64>, ClusterError> {
-        let Plan { current, new, baseline, outdated, own } = plan;
+        let Plan { current, new, after, baseline, outdated, own, .. } = plan;
         let status = self.status().await?;
         status.check_level().map_err(io::Error::other).map_err(ClusterError::Request)?;
         // [CLU-31] A member with an earlier release cannot load the route settings of this one.
@@ -216,7 +225,7 @@ impl Admin {
         if !self.command::<bool>(apply).await? {
             return Err(ClusterError::Conflict("settings"));
         }
-        baseline.record(&new, &own);
+        baseline.record(&after, &own);
         Ok(unasked)
     }
 
@@ -341,13 +350,13 @@ fn api_keys_in(settings: &SharedSettings) -> Result<ApiKeysByApi, ConfigError> {
 impl Plan {
     /// Returns the change as a unified diff, which is empty if nothing changes.
     pub fn diff(&self) -> String {
-        let diff = |Change { part, current, new }| {
-            TextDiff::from_lines(&current, &new)
+        let diff = |Change { part, current, new }: Change<'_>| {
+            TextDiff::from_lines(current, new)
                 .unified_diff()
                 .header(&format!("{part} in force"), &format!("new {part}"))
                 .to_string()
         };
-        changes(&self.current, &self.new).map(diff).collect()
+        changes(&self.before, &self.after).map(diff).collect()
     }
 
     /// Lets the plan replace settings that this machine's files have never matched.
@@ -357,14 +366,14 @@ impl Plan {
 }
 
 /// The two texts of a part that changes.
-struct Change {
+struct Change<'a> {
     part: &'static str,
-    current: String,
-    new: String,
+    current: &'a str,
+    new: &'a str,
 }
 
-fn changes(current: &SharedSettings, new: &SharedSettings) -> impl Iterator<Item = Change> + use<> {
-    let all = PARTS.into_iter().zip(parts_of(current)).zip(parts_of(new));
+fn changes<'a>(current: &'a [String; 3], new: &'a [String; 3]) -> impl Iterator<Item = Change<'a>> {
+    let all = PARTS.into_iter().zip(current).zip(new);
     all.map(|((part, current), new)| Change { part, current, new })
         .filter(|it| it.current != it.new)
 }

@@ -10,7 +10,7 @@ use cmtp_codec::Digest;
 use cmtp_policy::Policies;
 use cmtp_policy::derived::load_policies;
 use cmtp_server_core::config::{CLUSTER, Config, shared_part};
-use cmtp_server_node::epoch::SharedSettings;
+use cmtp_server_node::epoch::{SharedSettings, Standby};
 use cmtp_server_node::peer_files::read_peers;
 use cmtp_server_node::recovery::NodeNotes;
 use tokio::task::spawn_blocking;
@@ -30,9 +30,9 @@ impl Baseline {
 
     /// Records the parts in which `own` equals `current`. Without a record, the next change of that part
     /// is rejected, so a failure is safe.
-    pub(super) fn record(&self, current: &SharedSettings, own: &[Option<String>; 3]) {
-        for ((part, text), own) in PARTS.into_iter().zip(parts_of(current)).zip(own) {
-            if own.as_ref() == Some(&text) && !self.has(part, &text) {
+    pub(super) fn record(&self, current: &[String; 3], own: &[Option<String>; 3]) {
+        for ((part, text), own) in PARTS.into_iter().zip(current).zip(own) {
+            if own.as_ref() == Some(text) && !self.has(part, text) {
                 let digest = Digest::of(text.as_bytes());
                 let _rejects_later = write_whole(&self.file(part), &digest.0, Existing::Replace);
             }
@@ -41,7 +41,8 @@ impl Baseline {
 
     /// Records every part of `current`.
     pub(super) fn record_all(&self, current: &SharedSettings) {
-        self.record(current, &parts_of(current).map(Some));
+        let parts = parts_of(current);
+        self.record(&parts, &parts.clone().map(Some));
     }
 
     pub(super) fn has(&self, part: &str, text: &str) -> bool {
@@ -64,9 +65,7 @@ impl MemberState {
                 // Without an entry, `Standby::settings` would create a policy directory.
                 let version = Some([Some(notes.config?), notes.policy, notes.peers]);
                 if version != compared {
-                    let local = &state.standby.local;
-                    let current = state.standby.settings().ok()?;
-                    Baseline::of(&local.data).record(&current, &own_parts(local, true));
+                    record_own_files(&state.standby, &state.standby.settings().ok()?);
                 }
                 version
             };
@@ -76,12 +75,33 @@ impl MemberState {
     }
 }
 
-/// Returns the parts that this machine has valid files for. Without a directory, it has no peers.
-pub(super) fn own_parts(config: &Config, has_config: bool) -> [Option<String>; 3] {
-    let policies = load_policies(&config.policy_folder(), &config.local_apis(), &Policies::none());
+/// Records the parts in which the member's files equal `current`.
+fn record_own_files(standby: &Standby, current: &SharedSettings) {
+    let local = &standby.local;
+    let baseline = Baseline::of(&local.data);
+    let parts = parts_of(current);
+    let directory = local.policy_folder();
+    let policies = if directory.exists()
+        && !baseline.has(PARTS[1], &parts[1])
+        && let Ok(in_force) = standby.policies.parse(&current.policy)
+    {
+        load_policies(&directory, &local.local_apis(), &in_force).ok()
+    } else {
+        None
+    };
+    baseline.record(&parts, &own_parts(local, true, policies.as_ref().map(Policies::note)));
+}
+
+/// Returns the parts that this machine has valid files for, given the listing of its policies. Without a
+/// directory, it has no peers.
+pub(super) fn own_parts(
+    config: &Config,
+    has_config: bool,
+    policy: Option<&[u8]>,
+) -> [Option<String>; 3] {
     [
         has_config.then(|| shared_part(&config.to_toml())),
-        policies.ok().map(|it| policy_text(it.note())),
+        policy.map(policy_text),
         read_peers(&config.data).ok().map(|it| peers_text(&it)),
     ]
 }
