@@ -98,10 +98,9 @@ pub use crate::config::route::{Destination, RouteConfig};
 pub use crate::config::route::{nats_subject, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
-pub use crate::config::shared::shared_part;
-pub use crate::config::shared::stored_table;
-pub use crate::config::shared::with_api_keys;
-pub use crate::config::shared::{api_keys_of, with_shared};
+pub use crate::config::shared::{
+    shared_part, split_api_keys, stored_table, with_api_keys, with_shared,
+};
 pub use crate::config::state::StateSettings;
 pub use crate::config::timestamp::TimestampSettings;
 use crate::config::timestamp::TimestampTable;

@@ -6,6 +6,7 @@
 pub mod key_names;
 pub mod parsed_policies;
 
+use std::io;
 use std::sync::Arc;
 
 use cmtp_codec::mesh::PeerList;
@@ -15,7 +16,9 @@ use cmtp_server_core::access::issuers::{Issuers, reopen_issuers};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
 use cmtp_server_core::access::peers;
 use cmtp_server_core::access::policies::ActivePolicies;
-use cmtp_server_core::config::{Config, LOG, api_keys_of, shared_part, with_api_keys, with_shared};
+use cmtp_server_core::config::{
+    Config, LOG, shared_part, split_api_keys, with_api_keys, with_shared,
+};
 use cmtp_server_core::service::Services;
 use cmtp_server_core::upstream::nats::Bus;
 use cmtp_server_store::api_keys::ApiKeyFile;
@@ -107,9 +110,14 @@ impl Standby {
     /// [CLU-25] Returns the journal's newest settings. A cluster that has none yet gets this
     /// member's. Blocks on the disk.
     pub fn settings(&self) -> Result<SharedSettings, NodeError> {
-        let note = |kind| self.replica.note(kind).map_err(RebuildError::from);
         let config = self.replica.named_config().map_err(RebuildError::from)?;
         let Some(config) = config else { return SharedSettings::of(&self.local) };
+        self.settings_with(config)
+    }
+
+    /// Returns the journal's newest policies and peers, with `config`. Blocks on the disk.
+    pub fn settings_with(&self, config: String) -> Result<SharedSettings, NodeError> {
+        let note = |kind| self.replica.note(kind).map_err(RebuildError::from);
         // A journal without a policy entry is from a node that authorized by scope alone.
         let policy =
             note(EntryType::POLICY)?.map_or_else(|| Policies::none().note().into(), Vec::from);
@@ -256,7 +264,7 @@ impl SharedSettings {
 
     /// [DOR-25] Adds the API keys that this member had as a single node, unless the cluster has ever had any.
     fn with_first_api_keys(mut self, local: &Config) -> Result<Self, NodeError> {
-        if api_keys_of(&self.config)?.is_none() {
+        if let (_, None) = split_api_keys(&self.config)? {
             let keys = ApiKeyFile::all_in_node(&local.data)?;
             if keys.values().any(|keys| !keys.is_empty()) {
                 self.config = with_api_keys(&self.config, &keys)?;
@@ -307,7 +315,17 @@ impl SharedSettings {
         notes: &NodeNotes,
         replica: &Replica,
     ) -> Result<(), RebuildError> {
-        let config = replica.without_key_names(&self.config, journal).await?;
+        let last_config = replica.note(EntryType::CONFIG)?.unwrap_or_default();
+        let (last_rest, last_keys) =
+            split_api_keys(&String::from_utf8_lossy(&last_config)).map_err(io::Error::other)?;
+        let (rest, keys) = split_api_keys(&self.config).map_err(io::Error::other)?;
+        let config = if let Some(keys) = keys.filter(|_| journal.takes_masked()) {
+            let keys =
+                replica.without_key_names(keys, &last_keys.unwrap_or_default(), journal).await?;
+            with_api_keys(&rest, &keys).map_err(io::Error::other)?
+        } else {
+            self.config.clone()
+        };
         let parts = [
             (EntryType::CONFIG, config.as_bytes(), notes.config),
             (EntryType::POLICY, &self.policy, notes.policy.or(Some(Policies::none().digest()))),
@@ -317,8 +335,7 @@ impl SharedSettings {
         // [JRN-29] A difference needs level 6, and changes no shared setting but the API keys.
         let last = |kind: EntryType| {
             let last = replica.latest(kind).ok()?.filter(|_| journal.takes_masked())?;
-            let fits = kind != EntryType::CONFIG
-                || shared_part(&String::from_utf8_lossy(&last.content)) == shared_part(&config);
+            let fits = kind != EntryType::CONFIG || shared_part(&last_rest) == shared_part(&rest);
             fits.then_some(last)
         };
         let drafts = changed.map(|(kind, new, _)| Version::draft(kind, new, last(kind).as_ref()));

@@ -9,9 +9,10 @@ use crate::config::{Config, ConfigError};
 /// cluster's newest `config` entry. Only the machine's own settings, and further withheld paths,
 /// come from `local`.
 pub fn with_shared(local: &Config, entry: &str) -> Result<Config, ConfigError> {
+    let (rest, api_keys) = split_api_keys(entry)?;
     // The limits are local too, but those of the entry cap its `body-max`.
-    let mut config = Config::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
-    config.api_keys = Some(api_keys_of(entry)?.unwrap_or_default());
+    let mut config = Config::from_toml(&without(&rest, &LOCAL_KEYS[1..]))?;
+    config.api_keys = Some(api_keys.unwrap_or_default());
     // Stored content can't be taken back, so this does not wait for `cmtpd cluster apply`.
     config.withhold_like(local);
     let Config { listen, threads, data, bus, http, http_hosts, https, policy, limits, .. } =
@@ -22,17 +23,16 @@ pub fn with_shared(local: &Config, entry: &str) -> Result<Config, ConfigError> {
     (config.timestamp, config.export) = (local.timestamp.clone(), local.export.clone());
     config.archive = local.archive.clone();
     config.access_log = local.access_log;
-    let (insecure_bus, compiler) = (local.insecure_bus, local.compiler);
     Ok(Config {
         listen,
         threads,
         data,
         bus,
-        insecure_bus,
+        insecure_bus: local.insecure_bus,
         http,
         http_hosts,
         https,
-        compiler,
+        compiler: local.compiler,
         policy,
         limits,
         ..config
@@ -45,11 +45,12 @@ pub fn shared_part(entry: &str) -> String {
     without(entry, &LOCAL_KEYS)
 }
 
-/// [DOR-25] Returns the API keys in the text of a `config` entry, unless it has never had any.
-pub fn api_keys_of(entry: &str) -> Result<Option<ApiKeysByApi>, ConfigError> {
+/// [DOR-25] Returns the text of a `config` entry without its API keys, and the keys, unless it has never had any.
+pub fn split_api_keys(entry: &str) -> Result<(String, Option<ApiKeysByApi>), ConfigError> {
     let invalid = |error| ConfigError::from_parser(error, entry);
-    let keys = entry.parse::<toml::Table>().map_err(invalid)?.remove(API_KEYS);
-    keys.map(toml::Value::try_into).transpose().map_err(invalid)
+    let mut table: toml::Table = entry.parse().map_err(invalid)?;
+    let keys = table.remove(API_KEYS).map(toml::Value::try_into).transpose().map_err(invalid)?;
+    Ok((table.to_string(), keys))
 }
 
 /// Returns the text of a `config` entry with other API keys.

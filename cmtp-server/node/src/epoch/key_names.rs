@@ -6,7 +6,7 @@ use std::io;
 
 use cmtp_base::entropy;
 use cmtp_codec::session::Random;
-use cmtp_server_core::config::{api_keys_of, with_api_keys};
+use cmtp_server_core::config::{split_api_keys, with_api_keys};
 use cmtp_server_store::api_keys::ApiKeysByApi;
 use cmtp_server_store::journal::{Draft, Journal};
 use cmtp_server_store::ledger::RebuildError;
@@ -38,7 +38,7 @@ impl KeyName {
 
     /// Returns the entries with the names of the keys in the text of a `config` entry.
     pub fn entries_of(config: &str) -> BTreeSet<u64> {
-        entries(&api_keys_of(config).ok().flatten().unwrap_or_default())
+        entries(&split_api_keys(config).ok().and_then(|(_, keys)| keys).unwrap_or_default())
     }
 
     fn draft(&self) -> Result<Draft, RebuildError> {
@@ -54,7 +54,8 @@ impl Replica {
     pub fn named_config(&self) -> io::Result<Option<String>> {
         let Some(config) = self.note(EntryType::CONFIG)? else { return Ok(None) };
         let config = String::from_utf8_lossy(&config).into_owned();
-        let mut apis = api_keys_of(&config).map_err(io::Error::other)?.unwrap_or_default();
+        let (rest, apis) = split_api_keys(&config).map_err(io::Error::other)?;
+        let mut apis = apis.unwrap_or_default();
         let entries = entries(&apis);
         if entries.is_empty() {
             return Ok(Some(config));
@@ -68,21 +69,17 @@ impl Replica {
                 }
             }
         }
-        with_api_keys(&config, &apis).map(Some).map_err(io::Error::other)
+        with_api_keys(&rest, &apis).map(Some).map_err(io::Error::other)
     }
 
-    /// Returns `config` as its entry has it. Journals each name that the newest `config` entry lacks.
+    /// Returns `apis` as an entry has them. Journals each name that `last`, the keys of the newest entry, lack.
     pub(super) async fn without_key_names(
         &self,
-        config: &str,
+        mut apis: ApiKeysByApi,
+        last: &ApiKeysByApi,
         journal: &Journal,
-    ) -> Result<String, RebuildError> {
-        let apis = api_keys_of(config).map_err(io::Error::other)?;
-        let Some(mut apis) = apis.filter(|_| journal.takes_masked()) else {
-            return Ok(config.to_owned());
-        };
-        let current = self.note(EntryType::CONFIG)?.unwrap_or_default();
-        let known = self.key_names(KeyName::entries_of(&String::from_utf8_lossy(&current)))?;
+    ) -> Result<ApiKeysByApi, RebuildError> {
+        let known = self.key_names(entries(last))?;
         let mut known = BTreeMap::from_iter(known.into_iter().map(|(at, name)| (name, at)));
         let mut named = Vec::new();
         for (api, keys) in &mut apis {
@@ -101,7 +98,7 @@ impl Replica {
         for (name, entry) in named {
             *entry = known.get(&name).copied();
         }
-        Ok(with_api_keys(config, &apis).map_err(io::Error::other)?)
+        Ok(apis)
     }
 
     /// Reads the names in `entries`, except for the erased ones.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, KeyList, Mark, PolicyFiles, Verified};
 use cmtp_server_core::config::{
-    Config, ConfigError, api_keys_of, shared_part, with_api_keys, with_shared,
+    Config, ConfigError, shared_part, split_api_keys, with_api_keys, with_shared,
 };
 use cmtp_server_node::NodeError;
 use cmtp_server_node::epoch::SharedSettings;
@@ -150,7 +150,7 @@ impl Admin {
         }
         if has_config && shared_part(&config.to_toml()) != before[0] {
             new.config = config.to_toml();
-            if let Some(keys) = api_keys_of(&current.config).map_err(NodeError::from)? {
+            if let (_, Some(keys)) = split_api_keys(&current.config).map_err(NodeError::from)? {
                 new.config = with_api_keys(&new.config, &keys).map_err(NodeError::from)?;
             }
         }

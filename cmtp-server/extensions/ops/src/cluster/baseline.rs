@@ -13,6 +13,7 @@ use cmtp_server_core::config::{CLUSTER, Config, shared_part};
 use cmtp_server_node::epoch::{SharedSettings, Standby};
 use cmtp_server_node::peer_files::read_peers;
 use cmtp_server_node::recovery::NodeNotes;
+use cmtp_spec::EntryType;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -62,10 +63,12 @@ impl MemberState {
             let state = Arc::clone(self);
             let compare = move || {
                 let notes = NodeNotes::read(state.standby.replica.index()).ok()?;
-                // Without an entry, `Standby::settings` would create a policy directory.
                 let version = Some([Some(notes.config?), notes.policy, notes.peers]);
                 if version != compared {
-                    record_own_files(&state.standby, &state.standby.settings().ok()?);
+                    // The API keys are not compared, so their names need not be read.
+                    let config = state.standby.replica.note(EntryType::CONFIG).ok()??;
+                    let config = String::from_utf8_lossy(&config).into_owned();
+                    record_own_files(&state.standby, &state.standby.settings_with(config).ok()?);
                 }
                 version
             };

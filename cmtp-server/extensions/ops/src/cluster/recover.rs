@@ -9,7 +9,7 @@ use cmtp_base::files::{Existing, directory_of, sync_directory, write_whole};
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{PolicyFiles, PublicKey};
 use cmtp_server_core::access::listener_policy::ListenerPolicy;
-use cmtp_server_core::config::{CLUSTER, Config, api_keys_of, shared_part};
+use cmtp_server_core::config::{CLUSTER, Config, shared_part, split_api_keys};
 use cmtp_server_node::backup::{is_copy, mark_as_copy};
 use cmtp_server_node::keys::EMPTY_MARK;
 use cmtp_server_node::peer_files::{PEERS, write_peer};
@@ -147,7 +147,7 @@ fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
 
 /// Writes out the API keys of a `config` entry. This member's own files may have removed ones.
 fn write_api_keys(entry: &str, data: &Path) -> io::Result<()> {
-    for (api, keys) in api_keys_of(entry).map_err(io::Error::other)?.into_iter().flatten() {
+    for (api, keys) in split_api_keys(entry).map_err(io::Error::other)?.1.into_iter().flatten() {
         let file = ApiKeyFile::in_node(data, &api.parse().map_err(io::Error::other)?);
         fs::create_dir_all(directory_of(file.path()))?;
         write_whole(file.path(), &ApiKeyFile::encode(&keys)?, Existing::Replace)?;

@@ -2,7 +2,7 @@
 
 use cmtp_client_audit::search::Filter;
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_server_core::config::api_keys_of;
+use cmtp_server_core::config::split_api_keys;
 use cmtp_server_node::epoch::key_names::KeyName;
 use cmtp_view::Extent;
 
@@ -65,7 +65,7 @@ impl<'a> PersonName<'a> {
     /// [CLU-51] Returns whether the configuration of a cluster below level 6 has the user's API key.
     fn is_key_in(&self, config: &str) -> bool {
         let Some((DoorUser::API_KEY, name)) = self.text.split_once('/') else { return false };
-        let apis = config.contains(name).then(|| api_keys_of(config).ok().flatten()).flatten();
+        let apis = config.contains(name).then(|| split_api_keys(config).ok()?.1).flatten();
         apis.into_iter().flatten().any(|(api, keys)| {
             self.api.is_none_or(|own| own.as_str() == api)
                 && keys.iter().any(|key| key.name == name)

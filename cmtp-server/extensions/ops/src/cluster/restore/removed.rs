@@ -11,7 +11,7 @@ use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::journal::SettingReader;
 use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_codec::{Entry, PublicKey};
-use cmtp_server_core::config::{JOURNAL, api_keys_of};
+use cmtp_server_core::config::{JOURNAL, split_api_keys};
 use cmtp_server_node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
 use cmtp_server_node::repeat::Removals;
 use cmtp_server_store::api_keys::{ApiKey, ApiKeyFault, ApiKeyFile};
@@ -123,7 +123,7 @@ impl Removed {
         let signed = ArchivedSecrets::read(archive)?;
         let unsigned = KeysAt::in_archive(archive)?;
         let config = notes.config.content().and_then(|it| str::from_utf8(it).ok());
-        let last: Option<Vec<KeysAt>> = match config.and_then(|it| api_keys_of(it).ok()?) {
+        let last: Option<Vec<KeysAt>> = match config.and_then(|it| split_api_keys(it).ok()?.1) {
             // [DOR-25] A cluster's keys are in its journal.
             Some(keys) => {
                 self.keys_until = Some(last_entry);
@@ -314,7 +314,7 @@ pub(super) fn read_team(data: &Path) -> Result<Team, AuditError> {
 /// [DOR-25] Returns the API keys in the `setting` of `entry`, if that is a cluster's configuration.
 fn cluster_keys(entry: Entry, setting: &[u8]) -> Option<Vec<KeysAt>> {
     let config = Some(setting).filter(|_| entry.setting() == Some(EntryType::CONFIG))?;
-    let keys = api_keys_of(str::from_utf8(config).ok()?).ok()??.into_iter();
+    let keys = split_api_keys(str::from_utf8(config).ok()?).ok()?.1?.into_iter();
     Some(keys.map(|(api, keys)| KeysAt::new(api, keys, Micros(entry.time).seconds())).collect())
 }
 
