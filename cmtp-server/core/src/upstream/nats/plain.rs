@@ -14,7 +14,6 @@ use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::{ApiName, Headers};
-use cmtp_server_store::pool::Batches;
 use cmtp_server_store::refusal::{CallEnd, Refusal, headers_too_large};
 use cmtp_spec::{BusAuth, Status};
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
@@ -22,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::caller::CallerSigner;
-use self::caller::{SignatureHeaders, Unsigned, groups_header};
+use self::caller::groups_header;
 pub(super) use self::error::ReplyError;
 use crate::config::{
     Config, Destination, NamedSubjects, NatsPrefix, RouteConfig, nats_prefixes, nats_subject,
@@ -61,8 +60,8 @@ pub struct Plain {
     /// The subjects that belong to other routes.
     of_others: Vec<NamedSubjects>,
     headers: NatsHeaders,
-    /// Set if the node signs the caller headers.
-    signatures: Option<Batches<Unsigned, SignatureHeaders>>,
+    /// Whether the node signs the caller headers.
+    signs: bool,
     /// [NAT-53] Whether the route lists `cmtp-groups`.
     passes_groups: bool,
     refusals_have_no_effect: bool,
@@ -125,7 +124,7 @@ impl Plain {
             api: NatsApi::of(route, skipped),
             of_others: config.subjects_of_others(route),
             headers: NatsHeaders::new(route),
-            signatures: route.signs.then(Unsigned::queue),
+            signs: route.signs,
             passes_groups: route.headers.iter().any(is_groups),
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
             body_max: config.body_max,
@@ -291,12 +290,11 @@ impl NatsRequest<'_> {
         let Self { service, upstream, subject, .. } = self;
         let is_write = call.target.is_write();
         let deadline = Instant::now() + call.time_left;
-        let request = self.outgoing(call).await?;
-        let mut result = upstream.requester.request(request, deadline).await;
+        let mut result = upstream.requester.request(self.outgoing(call)?, deadline).await;
         // [NAT-27] A read is sent once more. If NATS is down, the loss remains the cause.
         if !is_write && matches!(result, Err(RequestFailure::ConnectionLost)) {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            let request = self.outgoing(&Call { time_left, ..*call }).await?;
+            let request = self.outgoing(&Call { time_left, ..*call })?;
             match Box::pin(upstream.requester.request(request, deadline)).await {
                 Err(RequestFailure::Down | RequestFailure::Stalled) => {}
                 second => result = second,
@@ -313,32 +311,21 @@ impl NatsRequest<'_> {
     }
 
     /// Returns the request with the headers that name the caller.
-    async fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
+    fn outgoing(&self, call: &Call<'_>) -> Result<Outgoing<'_>, Refusal> {
         let Self { service, subject, payload, .. } = self;
         let mut headers = service.headers.to_nats(&self.headers)?;
         for (name, value) in &self.further {
             headers.insert(*name, value.as_str());
         }
         let signer = self.upstream.requester.bus.keys.signer();
-        let user = self.door_user.as_deref();
         // [NAT-23] [NAT-24]
-        CallerHeaders::new(signer.keys.public(), call).insert_into(&mut headers, user);
-        if let Some(signatures) = &service.signatures {
-            let unsigned = Unsigned::new(signer, subject, &headers, payload, user.is_some());
-            // The calls of the HTTPS listener use all cores already.
-            let signed = if self.is_of_listener {
-                Some(unsigned.sign())
-            } else {
-                signatures.run(unsigned).await
-            };
-            let failed = || {
-                CallEnd::Undelivered
-                    .refusal("the node cannot sign the request", call.target.is_write())
-            };
-            for (name, value) in signed.ok_or_else(failed)? {
-                headers.insert(name, value);
-            }
-        }
+        CallerHeaders::new(signer.keys.public(), call).insert_into(
+            &mut headers,
+            subject,
+            payload,
+            self.door_user.as_deref(),
+            service.signs.then_some(signer.as_ref()),
+        );
         Ok(Outgoing {
             subject,
             headers,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use async_nats::header::{HeaderMap, HeaderName, HeaderValue, IntoHeaderValue};
 use cmtp_codec::Digest;
 use cmtp_server_store::node_keys::NodeKeys;
-use cmtp_server_store::pool::{Batches, Pool, SPARE_CORES};
 use cmtp_spec::{binding, headers, uses};
 use data_encoding::{BASE64, HEXLOWER};
 
@@ -19,55 +18,23 @@ pub(crate) struct CallerSigner {
     list: HeaderValue,
 }
 
-/// The text that the node signs for one request, and the keys for that.
-pub(super) struct Unsigned {
-    signer: Arc<CallerSigner>,
-    purpose: &'static str,
-    text: String,
-}
-
-/// The headers with the node's keys and its signature.
-pub(super) type SignatureHeaders = [(HeaderName, HeaderValue); 2];
-
 impl CallerSigner {
     pub(crate) fn new(keys: Arc<NodeKeys>) -> Self {
         Self { list: BASE64.encode(&keys.list().to_bytes()).into_header_value(), keys }
     }
 }
 
-impl Unsigned {
-    /// [NAT-23] Covers all of `headers`, together with `subject` and `payload`.
-    pub(super) fn new(
-        signer: Arc<CallerSigner>,
-        subject: &str,
-        headers: &HeaderMap,
-        payload: &[u8],
-        has_user: bool,
-    ) -> Self {
-        let purpose = if has_user { uses::USER } else { uses::CALLER };
-        Self { signer, purpose, text: signed_text(subject, headers, payload) }
-    }
-
-    /// Returns a queue that signs on other cores, because signing is a fifth of the work of a connection's thread.
-    pub(super) fn queue() -> Batches<Self, SignatureHeaders> {
-        Batches::new(&SIGNERS, Self::sign)
-    }
-
-    pub(super) fn sign(self) -> SignatureHeaders {
-        let signature = self.signer.keys.layer_key().sign(self.purpose, self.text.as_bytes());
-        [
-            (HeaderName::from_static(headers::KEYS), self.signer.list.clone()),
-            (
-                HeaderName::from_static(headers::SIGNATURE),
-                BASE64.encode(&signature.0).into_header_value(),
-            ),
-        ]
-    }
-}
-
 impl CallerHeaders<'_> {
-    /// [NAT-23] Sets each header once, replacing any existing value. `user` is the id of a door's user.
-    pub(super) fn insert_into(&self, headers: &mut HeaderMap, user: Option<&str>) {
+    /// [NAT-23] Sets each header once, replacing any existing value. If `signer` is given, also signs
+    /// all of `headers` together with `subject` and `payload`. `user` is the id of a door's user.
+    pub(crate) fn insert_into(
+        &self,
+        headers: &mut HeaderMap,
+        subject: &str,
+        payload: &[u8],
+        user: Option<&str>,
+        signer: Option<&CallerSigner>,
+    ) {
         self.for_each(|name, value| match user {
             // [NAT-24] It MUST have the header `cmtp-user` in place of `cmtp-caller`.
             Some(user) if name == headers::CALLER => {
@@ -75,6 +42,12 @@ impl CallerHeaders<'_> {
             }
             _ => headers.insert(HeaderName::from_static(name), value),
         });
+        let Some(CallerSigner { keys, list }) = signer else { return };
+        let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
+        let text = signed_text(subject, headers, payload);
+        let signature = BASE64.encode(&keys.layer_key().sign(purpose, text.as_bytes()).0);
+        headers.insert(HeaderName::from_static(headers::KEYS), list.clone());
+        headers.insert(HeaderName::from_static(headers::SIGNATURE), signature);
     }
 }
 
@@ -107,10 +80,6 @@ fn signed_text(subject: &str, headers: &HeaderMap, payload: &[u8]) -> String {
     }
     text
 }
-
-/// Separate from the workers that verify, whose queue any caller with a token can fill.
-static SIGNERS: Pool =
-    Pool::new(|it| it.max_blocking_threads(*SPARE_CORES).thread_name("nats-signer"));
 
 /// The bytes of a signed text with the node's own headers and a few others.
 const USUAL_TEXT: usize = 768;
@@ -162,7 +131,7 @@ mod tests {
             peer: test.get("peer").map(|_| PublicKey(bytes("peer").try_into().unwrap())),
         };
         let keys = NodeKeys::from_seed(&bytes("seed").try_into().unwrap()).unwrap();
-        let signer = Arc::new(CallerSigner::new(Arc::new(keys)));
+        let signer = CallerSigner::new(Arc::new(keys));
         let mut headers = HeaderMap::new();
         // An existing header must be replaced, not duplicated.
         headers.insert(headers::NODE, "did:key:zSomebody");
@@ -171,11 +140,7 @@ mod tests {
         }
         let payload = bytes("payload");
         let user = test["user"].as_str();
-        caller_headers.insert_into(&mut headers, user);
-        let unsigned = Unsigned::new(signer, text("subject"), &headers, &payload, user.is_some());
-        for (name, value) in unsigned.sign() {
-            headers.insert(name, value);
-        }
+        caller_headers.insert_into(&mut headers, text("subject"), &payload, user, Some(&signer));
         assert_eq!(headers.get(headers::CALLER).is_some(), user.is_none());
         assert_eq!(headers.get(binding::USER_HEADER).is_some(), user.is_some());
         for (name, value) in test["headers"].as_object().unwrap() {
