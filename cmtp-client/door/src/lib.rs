@@ -44,6 +44,7 @@ pub use self::{
     mapping::responder::respond,
     recent::load_recent,
     server::hop::check_headers,
+    server::http2::frames::allow_wide_window,
     server::origin::is_same_origin,
     server::page_access::PageAccess,
     server::websocket::{is_websocket, spell_handshake},

@@ -6,7 +6,7 @@ pub(super) mod connection;
 pub(super) mod guard;
 mod half_close;
 pub(super) mod hop;
-mod http2;
+pub(super) mod http2;
 pub(super) mod origin;
 mod pacing;
 pub(super) mod page_access;

@@ -5,9 +5,11 @@
 mod body;
 mod discard;
 mod exchange;
-mod frames;
+pub(crate) mod frames;
 mod liveness;
+mod windows;
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::http2::discard::Discards;
 use crate::server::http2::frames::OpenBodies;
 use crate::server::http2::liveness::Liveness;
+use crate::server::http2::windows::Windows;
 use crate::server::pacing::{Paced, Turns};
 
 /// Serves requests until the client closes, is idle or is dead, or until `stop` is cancelled and
@@ -79,8 +82,9 @@ impl Requests {
         };
         let interval = self.idle_timeout.min(IDLE_TIMEOUT);
         let mut dead = pin!(liveness.until_dead(connection.ping_pong(), interval, FLUSH_TIMEOUT));
+        let mut windows = Windows::default();
         tokio::select! {
-            () = self.accept(&mut connection) => return false,
+            () = self.accept(&mut connection, &mut windows) => return false,
             () = &mut dead => return Activity::is_in_flight(&self.activity),
             () = stop.cancelled() => {}
             () = Activity::idle_for(&self.activity, self.idle_timeout) => {}
@@ -90,7 +94,7 @@ impl Requests {
         }
         connection.graceful_shutdown();
         tokio::select! {
-            () = self.accept(&mut connection) => false,
+            () = self.accept(&mut connection, &mut windows) => false,
             () = dead => Activity::is_in_flight(&self.activity),
             () = Activity::idle_for(&self.activity, FLUSH_TIMEOUT) => false,
         }
@@ -100,18 +104,21 @@ impl Requests {
     async fn accept(
         &self,
         connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
+        windows: &mut Windows,
     ) {
-        let mut is_window_open = false;
         loop {
+            let is_reading = self.reading.is_cancelled();
+            let accepting = poll_fn(|context| {
+                let accepted = pin!(connection.accept()).poll(context);
+                if is_reading && accepted.is_pending() && windows.adjust(connection, &self.bodies) {
+                    context.waker().wake_by_ref();
+                }
+                accepted
+            });
             let accepted = tokio::select! {
                 biased;
-                () = self.reading.cancelled(), if !is_window_open => {
-                    // The uploads that wait for memory can now never fill the connection's window.
-                    connection.set_target_window_size(STREAMS_MAX * STREAM_WINDOW);
-                    is_window_open = true;
-                    continue;
-                }
-                accepted = connection.accept() => accepted,
+                () = self.reading.cancelled(), if !is_reading => continue,
+                accepted = accepting => accepted,
             };
             let Some(Ok((request, sender))) = accepted else { return };
             let active = Activity::begin(&self.activity);
@@ -170,7 +177,7 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Maximum concurrent requests.
 const STREAMS_MAX: u32 = 256;
 /// The unread bytes of one upload: 2.6 MB/s at a round trip of 100 ms, as between door and node.
-/// The queue of the HTTPS listener charges a waiting upload no more than this.
+/// The queue of the HTTPS listener charges a waiting upload no more than this. [`Windows`] bounds the rest.
 const STREAM_WINDOW: u32 = 256 << 10;
 /// Time for a slow client to read the responses that the connection still buffers.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);

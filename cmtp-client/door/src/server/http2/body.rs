@@ -24,6 +24,7 @@ pub(super) struct RequestBody {
 impl RequestBody {
     /// Keeps further reads from inviting the client to send more.
     pub(super) fn unwanted(self) -> Self {
+        self.frames.keep_narrow();
         Self { wanted: None, reading: None, ..self }
     }
 }

@@ -19,6 +19,7 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use crate::server::http2::STREAM_WINDOW;
 use crate::server::http2::body::RequestBody;
 use crate::server::http2::discard::{DiscardOnDrop, Discards};
 use crate::server::http2::frames::Frames;
@@ -31,13 +32,16 @@ pub(super) fn respond(
     request: Request<Frames>,
     mut sender: SendResponse<Bytes>,
 ) -> impl Future<Output = Result<(), h2::Error>> + use<> {
-    let (head, frames) = request.into_parts();
+    let (mut head, frames) = request.into_parts();
     let text = |name| head.headers.get(name).and_then(|it: &HeaderValue| it.to_str().ok());
     let expects = text(header::EXPECT).is_some_and(|it| it.eq_ignore_ascii_case("100-continue"));
     let (wanted, want) = oneshot::channel();
-    let remaining = text(header::CONTENT_LENGTH).and_then(|it| it.parse().ok());
+    let remaining: Option<u64> = text(header::CONTENT_LENGTH).and_then(|it| it.parse().ok());
     let wanted = (expects && !frames.is_end_stream()).then_some(wanted);
     let reading = (!frames.is_end_stream()).then(|| reading.clone());
+    if !frames.is_end_stream() && remaining.is_none_or(|it| it > u64::from(STREAM_WINDOW)) {
+        frames.offer_wide_window(&mut head.extensions);
+    }
     let body = RequestBody { frames, remaining, wanted, reading };
     let (body, upload) = DiscardOnDrop::new(body, discards);
     let handling = TowerToHyperService::new(router.clone()).call(Request::from_parts(head, body));

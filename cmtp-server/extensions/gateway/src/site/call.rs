@@ -8,7 +8,8 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use cmtp_client_core::in_process::{CutCause, UncheckedCaller};
 use cmtp_client_door::{
-    CallDetails, CallResponse, ClientAddress, CredentialWatch, Problem, User, is_websocket,
+    CallDetails, CallResponse, ClientAddress, CredentialWatch, Problem, User, allow_wide_window,
+    is_websocket,
 };
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
@@ -67,6 +68,9 @@ impl Site {
         let watch =
             CredentialWatch::new(self.authenticator.invalidated(identity), invalidation_problem);
         let permit = self.wait_for_permit(party, &user, size, &watch, visit).await?;
+        if !size.counts_by_address {
+            allow_wide_window(request.extensions(), client.address);
+        }
         let credential = presented.and_then(|it| it.credential);
         let owner = ProofOwner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
