@@ -68,7 +68,7 @@ greedy() {
 named_suite crowds "memory, and the calls to another API, beside 2,000 slow readers and a stalled API; needs 20,000 open files"
 crowds() {
     cargo build --release --workspace --locked --bins
-    CMTP_BIN="$CARGO_TARGET_DIR/release" cargo test --workspace --test all --locked -- guards::crowds:: --ignored --nocapture
+    CMTP_BIN="$CARGO_TARGET_DIR/release" cargo test --workspace --test all --locked -- guards::crowds:: --ignored --nocapture --test-threads 1
 }
 
 named_suite stalled "memory and write rate with 1,000 stalled subscribers"

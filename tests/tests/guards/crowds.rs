@@ -132,36 +132,46 @@ async fn a_response_that_the_journal_lacks_stays_in_memory_and_closes_its_route(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tests/run crowds"]
 async fn beside_2000_slow_readers_and_a_stalled_api_another_api_works() {
+    for path in &PATHS[..3] {
+        assert_another_api_works(*path, "", 4400).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tests/run crowds"]
+async fn the_same_holds_from_https_to_http() {
+    // Each call takes two of the node's open files, so the default share of a route would need over 20,000.
+    assert_another_api_works(PATHS[3], "in-flight-max = 6656", 3600).await;
+}
+
+async fn assert_another_api_works(path: Path, limits: &str, stalled_calls: usize) {
     const USERS: usize = 40;
     const READERS: usize = 2000;
-    const STALLED: usize = 4400;
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).unwrap();
-    for path in PATHS {
-        let crowd = Crowd::start(path, "").await;
-        let mut users = Vec::new();
-        let mut waiting_users = Vec::new();
-        for number in 0..USERS {
-            users.push(crowd.user(number, &["slow", "healthy"]).await);
-            waiting_users.push(crowd.user(USERS + number, &["stalled", "healthy"]).await);
-        }
-        let before = crowd.node.peak_memory();
-        let mut held = Vec::new();
-        for user in waiting_users.iter().cycle().take(STALLED) {
-            held.push(user.send("stalled", "POST", "never").await);
-            assert_eq!(user.send("healthy", "POST", "small").await.await.0, 200, "{path:?}");
-        }
-        assert!(crowd.status().contains(SHARE_USED), "{path:?}: {}", crowd.status());
-        let stalled = crowd.node.peak_memory();
-        for (number, user) in users.iter().cycle().take(READERS).enumerate() {
-            held.push(user.send("slow", "GET", "large").await);
-            let size = if number % 7 == 0 { "large" } else { "small" };
-            assert_eq!(user.send("healthy", "GET", size).await.await.0, 200, "{path:?}");
-        }
-        let peak = crowd.node.peak_memory();
-        let calls = (STALLED + READERS) as u64;
-        let limit = (cmtp_spec::limits::ANSWER_MEMORY_MAX >> 20) + calls * CALL_KIB / 1024;
-        println!("{path:?}: {before} MiB, {stalled} with the stalled API, {peak} with the readers");
-        assert!(peak - before <= limit, "{path:?}: the limit is {limit} MiB");
+    let crowd = Crowd::start(path, limits).await;
+    let mut users = Vec::new();
+    let mut waiting_users = Vec::new();
+    for number in 0..USERS {
+        users.push(crowd.user(number, &["slow", "healthy"]).await);
+        waiting_users.push(crowd.user(USERS + number, &["stalled", "healthy"]).await);
     }
+    let before = crowd.node.peak_memory();
+    let mut held = Vec::new();
+    for user in waiting_users.iter().cycle().take(stalled_calls) {
+        held.push(user.send("stalled", "POST", "never").await);
+        assert_eq!(user.send("healthy", "POST", "small").await.await.0, 200, "{path:?}");
+    }
+    assert!(crowd.status().contains(SHARE_USED), "{path:?}: {}", crowd.status());
+    let stalled = crowd.node.peak_memory();
+    for (number, user) in users.iter().cycle().take(READERS).enumerate() {
+        held.push(user.send("slow", "GET", "large").await);
+        let size = if number % 7 == 0 { "large" } else { "small" };
+        assert_eq!(user.send("healthy", "GET", size).await.await.0, 200, "{path:?}");
+    }
+    let peak = crowd.node.peak_memory();
+    let calls = (stalled_calls + READERS) as u64;
+    let limit = (cmtp_spec::limits::ANSWER_MEMORY_MAX >> 20) + calls * CALL_KIB / 1024;
+    println!("{path:?}: {before} MiB, {stalled} with the stalled API, {peak} with the readers");
+    assert!(peak - before <= limit, "{path:?}: the limit is {limit} MiB");
 }
