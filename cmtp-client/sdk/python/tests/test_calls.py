@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import cmtp
 import pytest
-from world import Server, until
+from world import IS_TUNNELED, Server, until
 
 
 def test_response_has_a_proof_that_cmtp_verifies(world, server, node, tmp_path):
@@ -129,7 +129,7 @@ def test_connect_checks_the_url_and_the_node(world, server):
 def test_silent_address_is_unreachable(world):
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
-        with pytest.raises(cmtp.Unreachable, match="UDP"):
+        with pytest.raises(cmtp.Unreachable, match="no tunnel" if IS_TUNNELED else "UDP"):
             cmtp.connect(f"cmtp://127.0.0.1:{silent.getsockname()[1]}", home=world.home)
 
 

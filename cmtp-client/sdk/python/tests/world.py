@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import time
@@ -12,6 +13,7 @@ from pathlib import Path
 BIN = Path(os.environ["CMTP_BIN"]).resolve()
 ROOT = Path(__file__).resolve().parents[4]
 PATIENCE = 150
+IS_TUNNELED = os.environ.get("CMTP_TRANSPORT") == "tcp"
 POLICIES = """permit (principal, action, resource);
 forbid (principal, action, resource in Fqmn::"0xS:forbidden");
 """
@@ -94,6 +96,10 @@ class Server:
         (world.folder / f"{name}-policies").mkdir()
         (world.folder / f"{name}-policies/all.cedar").write_text(POLICIES)
         config = f'[policy]\nfolder = "{name}-policies"\n[session]\nread = {SCOPE}\nwrite = {SCOPE}\n{routes}'
+        if IS_TUNNELED and "[https]" not in routes:
+            with socket.create_server(("127.0.0.1", 0)) as free:
+                self.address = f"127.0.0.1:{free.getsockname()[1]}"
+            config += f'\n[https]\nlisten = "{self.address}"\nplain = true\ntunnel = true\n'
         (world.folder / f"{name}.toml").write_text(config)
 
     def start(self):
