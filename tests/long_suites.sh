@@ -43,8 +43,6 @@ tcp() {
     # These tests put a relay or a network for UDP before the node, or call a follower, which relays only UDP.
     local udp='^cli::links::|a_door_leaves_a_silent_address|a_waiting_subscriber_moves|a_pause_of_all_addresses|clients_ride_out'
     udp+='|a_cluster_keeps_its_team'
-    # These tests of Node.js remove the variable.
-    udp+='|sdk::node_package'
     tests/install nextest python javascript parity system
     cargo build --profile test --workspace --locked --lib --bins --test all
     CMTP_TRANSPORT=tcp cargo nextest run --cargo-profile test --workspace --test all --locked \

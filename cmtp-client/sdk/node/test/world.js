@@ -14,9 +14,11 @@ import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
-const { CMTP_BIN, CMTP_NODE_PACKAGE, NODE_PATH, PATH } = process.env;
+const { CMTP_BIN, CMTP_NODE_PACKAGE, CMTP_TRANSPORT, NODE_PATH, PATH } = process.env;
 assert(CMTP_BIN && NODE_PATH, "set CMTP_BIN and NODE_PATH, or use tests/run");
 for (const name of Object.keys(process.env).filter((it) => it.startsWith("CMTP"))) delete process.env[name];
+const isTunneled = CMTP_TRANSPORT === "tcp";
+if (isTunneled) process.env.CMTP_TRANSPORT = CMTP_TRANSPORT;
 
 const project = fs.mkdtempSync(path.join(os.tmpdir(), "cmtp-node-"));
 const [processes, cleanups] = [[], []];
@@ -91,6 +93,14 @@ export async function serve(handler) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+async function freeAddress() {
+  const server = http.createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return `127.0.0.1:${port}`;
+}
+
 /** A `cmtpd serve` whose policies permit everything but `0xS:forbidden`. */
 export class Server {
   constructor(name, config = "") {
@@ -98,10 +108,15 @@ export class Server {
     const write = ["0xS:**", "0xE:**", "0xR:**", "0xA:**", "0xA:code:**", "0xP:**"];
     fs.mkdirSync(local(`${name}-policies`));
     fs.writeFileSync(local(`${name}-policies/all.cedar`), POLICIES);
-    fs.writeFileSync(local(`${name}.toml`), `[policy]\nfolder = "${name}-policies"\n[session]\nwrite = ${JSON.stringify(write)}\n${config}`);
+    this.config = `[policy]\nfolder = "${name}-policies"\n[session]\nwrite = ${JSON.stringify(write)}\n${config}`;
+    fs.writeFileSync(local(`${name}.toml`), this.config);
   }
 
   async start(listen = "127.0.0.1:0", args = []) {
+    if (isTunneled && !this.config.includes("[https]")) {
+      if (listen.endsWith(":0")) listen = await freeAddress();
+      fs.writeFileSync(local(`${this.name}.toml`), `${this.config}\n[https]\nlisten = "${listen}"\nplain = true\ntunnel = true\n`);
+    }
     this.process = start("cmtpd", ["serve", "--data", this.name, "--config", `${this.name}.toml`, "--listen", listen, ...args]);
     [, this.address, this.did] = await this.process.says(/listens on (\S+) as (did:key:\w+)/);
     this.url = `cmtp://${this.did}@${this.address}`;
