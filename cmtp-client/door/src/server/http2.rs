@@ -7,6 +7,8 @@ mod discard;
 mod exchange;
 pub(crate) mod frames;
 mod liveness;
+mod permits;
+mod sizes;
 mod windows;
 
 use std::future::poll_fn;
@@ -25,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::http2::discard::Discards;
 use crate::server::http2::frames::OpenBodies;
 use crate::server::http2::liveness::Liveness;
+use crate::server::http2::sizes::{STREAM_WINDOW, STREAMS_MAX};
 use crate::server::http2::windows::Windows;
 use crate::server::pacing::{Paced, Turns};
 
@@ -174,11 +177,6 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const HEAD_MAX: usize = 64 << 10;
 /// Default time to wait for the next request's head in either version, as in nginx.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// Maximum concurrent requests.
-const STREAMS_MAX: u32 = 256;
-/// The unread bytes of one upload: 2.6 MB/s at a round trip of 100 ms, as between door and node.
-/// The queue of the HTTPS listener charges a waiting upload no more than this. [`Windows`] bounds the rest.
-const STREAM_WINDOW: u32 = 256 << 10;
 /// Time for a slow client to read the responses that the connection still buffers.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);

@@ -19,10 +19,10 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::http2::STREAM_WINDOW;
 use crate::server::http2::body::RequestBody;
 use crate::server::http2::discard::{DiscardOnDrop, Discards};
 use crate::server::http2::frames::Frames;
+use crate::server::http2::sizes::STREAM_WINDOW;
 
 /// Passes a request to the router and sends the response. A reset drops the handler.
 pub(super) fn respond(

@@ -14,8 +14,8 @@ use http::Extensions;
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 
-use crate::server::http2::STREAM_WINDOW;
-use crate::server::http2::windows::Permit;
+use crate::server::http2::permits::Permit;
+use crate::server::http2::sizes::STREAM_WINDOW;
 use crate::server::pacing::SHORT_FRAME;
 
 /// Lets the HTTP/2 window of the request with these `extensions` grow, within the share of `address`.

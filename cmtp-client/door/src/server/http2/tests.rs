@@ -18,7 +18,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::frames::allow_wide_window;
-use super::windows::{ADDRESS_PERMITS_MAX, WIDE};
+use super::permits::ADDRESS_PERMITS_MAX;
+use super::windows::WIDE;
 use super::{IDLE_TIMEOUT, PREFACE, STREAM_WINDOW, STREAMS_MAX, serve};
 
 struct Client {
