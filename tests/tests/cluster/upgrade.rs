@@ -7,7 +7,7 @@ use std::{env, fs};
 use cmtp_harness::upstream::Upstream;
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, binary, stdout_of};
+use cmtp_tests::{Home, NatsServer, Node, binary, stdout_of};
 
 use crate::api::client::Call;
 use crate::cluster::{CONFIG, User};
@@ -23,7 +23,8 @@ fn members_are_upgraded_one_at_a_time() {
     // [CLU-22]
     let released = released();
     let upstream = Upstream::start();
-    let mut scene = Scene::start(&released, &upstream);
+    let nats = NatsServer::start();
+    let mut scene = Scene::start(&released, &upstream, &nats);
 
     // An operator can go back until the last member has the new release.
     scene.install(3, &binary("cmtpd"));
@@ -103,8 +104,9 @@ struct Scene {
 }
 
 impl Scene {
-    fn start(program: &Path, upstream: &Upstream) -> Self {
-        let config = format!("{CONFIG}{}", API.replace("UPSTREAM", &upstream.url()));
+    fn start(program: &Path, upstream: &Upstream, nats: &NatsServer) -> Self {
+        let api = API.replace("UPSTREAM", &upstream.url());
+        let config = format!("bus = '{}'\n{CONFIG}{api}", nats.url);
         let first = config.replace("PORT", "0");
         let mut cluster = Cluster::single_node_of(program.to_owned(), &first);
         let api_key = cluster.command(&["api-key", "add", "ada", "--for", "shop"]);
