@@ -89,7 +89,7 @@ fn assert_only_this_release_restores(backup: &str, root: &str) {
     let error = fails(&node, &restore);
     assert!(error.contains(INVALID_KEYS), "{error}");
     node.program = binary("cmtpd");
-    succeeds(&node, &restore);
+    succeeds(&node, &[&restore[..], &["--keep-api-keys"]].concat());
 }
 
 /// Three members, with a caller over QUIC and one over HTTPS.
