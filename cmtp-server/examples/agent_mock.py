@@ -1,4 +1,4 @@
-"""Mocks of a language model on port 8080, and of an MCP server with two tools on 8081. See docs/guides/agents.md.
+"""Mocks of a language model on port 8080, and of an MCP server with two tools on 8081. See docs/evidence/agents.md.
 
     python3 agent_mock.py
 """

@@ -1,4 +1,4 @@
-"""A NATS micro service that knows nothing about CMTP. docs/guides/nats-services.md shows how to run it."""
+"""A NATS micro service that knows nothing about CMTP. docs/quic/nats-services.md shows how to run it."""
 
 import asyncio
 import json

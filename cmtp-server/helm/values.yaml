@@ -1,7 +1,7 @@
-# See docs/guides/kubernetes.md.
+# See docs/operations/kubernetes.md.
 
 # "single" runs one pod. "cluster" runs three that replicate one node. "fleet" runs any number of independent
-# nodes under one identity: see docs/guides/scaling.md.
+# nodes under one identity: see docs/operations/scaling.md.
 mode: single
 
 # The name of a pod that starts without a node, or true for all pods. Commands such as `cmtpd restore` need that.
@@ -24,7 +24,7 @@ config: ""
 policies: {}
 
 # Whether callers who sign can reach the nodes through the HTTPS listener, as web pages and callers without UDP must.
-# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/guides/tunnel.md.
+# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/quic/tunnel.md.
 tunnel: false
 
 # Names of existing Secrets. Every pod mounts each at /run/secrets/NAME.

@@ -123,7 +123,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate of {{ $labels.instance }} is missing, invalid or expired
-          description: Check the log for the cause. See docs/guides/https.md.
+          description: Check the log for the cause. See docs/gateway/https.md.
 
       # Lower the threshold if your certificates last under a month.
       - alert: CmtpdHttpsCertificateExpires
@@ -204,7 +204,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The log of {{ $labels.peer }} contradicts a checkpoint that {{ $labels.instance }} has seen
-          description: Calls to the peer are rejected until you accept its log. See docs/guides/mesh.md.
+          description: Calls to the peer are rejected until you accept its log. See docs/quic/mesh.md.
 
       # Only the members of a cluster export the metrics below. Scrape every member.
       - alert: CmtpdClusterNoLeader

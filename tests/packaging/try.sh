@@ -57,7 +57,7 @@ try_archives() {
 try_debian() {
     new_system "the quick start, from the Debian packages"
     local guide
-    guide=$(tests/pages/blocks.py guides/deployment.md 'apt install')
+    guide=$(tests/pages/blocks.py operations/deployment.md 'apt install')
     # Without its lists, apt does not try to download recommended packages.
     rm -f "$root"/var/lib/apt/lists/*_*
     inside --bind-ro="$out:/srv/target/package" --chdir=/srv sh -ec "$guide"

@@ -37,7 +37,7 @@ class Deployment(Page):
         self.serve_api()
         self.make_certificate(shell, "api.example.com")
         shell.type(f"echo '{ROUTE}' >>/etc/cmtpd/cmtpd.toml")
-        self.assertIn("did:key:", shell.run("guides/deployment.md", "CMTPD_CONFIG"))
+        self.assertIn("did:key:", shell.run("operations/deployment.md", "CMTPD_CONFIG"))
 
         def assert_served(output):
             [key] = [it for it in output.split() if it.startswith("cmtp_")]
@@ -45,9 +45,9 @@ class Deployment(Page):
             call = f"curl -fsS -H 'x-api-key: {key}' https://api.example.com/v1/orders/7"
             until("the API responds", lambda: shell.attempt(call) == (0, '{"id": 7}'))
 
-        assert_served(shell.run("guides/shared-door.md", "cmtpd-door@orders"))
+        assert_served(shell.run("gateway/shared-door.md", "cmtpd-door@orders"))
         shell.type(f"systemctl stop cmtpd-door@orders && unset CMTPD_DOOR_STATE && echo '{HTTPS}' >>/etc/cmtpd/cmtpd.toml")
         shell.type("rm /var/lib/cmtpd/policies/door-orders.cedar")
-        assert_served(shell.run("guides/deployment.md", "api-key add"))
+        assert_served(shell.run("operations/deployment.md", "api-key add"))
         shell.substitutions["http://10.0.0.11:8443"] = "https://api.example.com"
-        shell.run("guides/load-balancers.md", "systemctl restart")
+        shell.run("gateway/load-balancers.md", "systemctl restart")

@@ -93,13 +93,13 @@ class Guides(Page):
     def test_console(self):
         shell = self.shell()
         shell.start("cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443 --console")
-        self.assertIn('Group::"corp/support"', shell.run("guides/console.md", "corp/support"))
+        self.assertIn('Group::"corp/support"', shell.run("operations/console.md", "corp/support"))
 
     def test_duplex(self):
         shell = self.shell()
         key = self.serve_https(shell, "chat", "chat.example.com")
         above = f'const key = "{key}";\nconst socket = '
-        shell.save("guides/duplex.md", "new WebSocket", "chat.mjs", above)
+        shell.save("gateway/duplex.md", "new WebSocket", "chat.mjs", above)
         shell.type("echo 'socket.onopen = () => console.log(`opened ${socket.protocol}`);' >>chat.mjs")
         self.assertIn("opened chat", shell.type("node --experimental-websocket chat.mjs"))
         self.assertEqual([(path, it["sec-websocket-protocol"]) for path, it in self.requests], [("/room/1", "chat")])
@@ -107,10 +107,10 @@ class Guides(Page):
     def test_external(self):
         shell, requests = self.shell(), self.serve_api()
         shell.write("llm.key", "Bearer sk-provider\n")
-        shell.write("cmtpd.toml", first("guides/external.md", "toml").replace("https://api.provider.example", "http://127.0.0.1:8080"))
+        shell.write("cmtpd.toml", first("evidence/external.md", "toml").replace("https://api.provider.example", "http://127.0.0.1:8080"))
         shell.start("cmtpd serve --config cmtpd.toml --https localhost:8443")
         shell.substitutions["cmtp_…"] = shell.value("cmtpd api-key add support-bot")
-        shell.save("guides/external.md", "openai.OpenAI", "chat.py", "import openai\nmessages = []\n")
+        shell.save("evidence/external.md", "openai.OpenAI", "chat.py", "import openai\nmessages = []\n")
         output = shell.type(f"SSL_CERT_FILE=~/.local/share/cmtpd/certificates/localhost.pem {os.environ['CMTP_PYTHON']} chat.py")
         self.assertIn("/.cmtp/", output)
         self.assertEqual([it["authorization"] for _, it in requests], ["Bearer sk-provider"])
@@ -120,7 +120,7 @@ class Guides(Page):
         shell.start(f"{os.environ['CMTP_PYTHON']} {Path(__file__).with_name('greeter.py')}", "is ready")
         shell.start("cmtpd serve --api greeter=http://127.0.0.1:50051 --https localhost:8443")
         shell.type("KEY=$(cmtpd api-key add acme) CERT=~/.local/share/cmtpd/certificates/localhost.pem")
-        self.assertRegex(shell.run("guides/grpc.md", "grpcurl"), r"(?s)cmtp-proof: /\.cmtp/.*Hello, Ada")
+        self.assertRegex(shell.run("gateway/grpc.md", "grpcurl"), r"(?s)cmtp-proof: /\.cmtp/.*Hello, Ada")
         shell.stop()
 
         shell = self.shell("second", path=[os.environ["CMTP_GRPC_TOOLS"]])
@@ -129,13 +129,13 @@ class Guides(Page):
             "cmtp door": lambda: until("the node runs", lambda: shell.attempt("cmtpd status")[0] == 0),
             "etcdctl": lambda: await_port(9000),
         }
-        self.assertIn("authentic", shell.run("guides/grpc.md", "etcdctl", before=steps))
+        self.assertIn("authentic", shell.run("gateway/grpc.md", "etcdctl", before=steps))
 
     @unittest.skipUnless("CMTP_ALL" in os.environ, "it takes 20 seconds, and the suite vectors has the same check")
     def test_implementing(self):
         shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")], PYTHONDONTWRITEBYTECODE="1")
         shell.type(f"cd {ROOT}")
-        self.assertIn(" 0 differ", shell.run("guides/implementing.md", "make.py"))
+        self.assertIn(" 0 differ", shell.run("quic/implementing.md", "make.py"))
 
     def test_jetstream(self):
         shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")])
@@ -145,7 +145,7 @@ class Guides(Page):
         shell.type("cmtp pub cmtp://127.0.0.1/orders first")
         shell.write("stream.py", STREAM)
         shell.type("python3 stream.py create")
-        shell.run("guides/jetstream.md", "jetstream export", serves={"cmtp jetstream": ""})
+        shell.run("services/jetstream.md", "jetstream export", serves={"cmtp jetstream": ""})
         self.assertIn("first", shell.type("python3 stream.py read"))
         self.assertIn("second", shell.type("cmtp sub cmtp://127.0.0.1/payments --from 1 --count 1"))
 
@@ -169,8 +169,8 @@ class Guides(Page):
         shell.start("nats-server", "Server is ready")
         shell.start("cmtpd serve --bus nats://127.0.0.1:4222 --api greeter=nats:greeter --https localhost:8443")
         shell.substitutions["did:key:z6Mk…"] = shell.value("cmtpd did")
-        shell.save("guides/nats-callers.md", "RequireCaller", "greeter.py")
-        shell.save("guides/nats-callers.md", "requireCaller", "greeter.mjs")
+        shell.save("quic/nats-callers.md", "RequireCaller", "greeter.py")
+        shell.save("quic/nats-callers.md", "requireCaller", "greeter.mjs")
         curl = f"curl -fsS --cacert ~/.local/share/cmtpd/certificates/localhost.pem -H 'x-api-key: {shell.value('cmtpd api-key add acme')}'"
         for command in "python3 greeter.py", "node greeter.mjs":
             shell.start(command, "greeter listens")
@@ -179,10 +179,10 @@ class Guides(Page):
 
     def test_nats_services(self):
         shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")])
-        route = next(text for language, text in fenced("guides/nats-services.md") if language == "toml" and "streams" in text)
+        route = next(text for language, text in fenced("quic/nats-services.md") if language == "toml" and "streams" in text)
         shell.write("cmtpd.toml", route)
-        shell.save("guides/nats-services.md", "async def invoice", "invoice.py")
-        shell.save("guides/nats-services.md", "async def watch", "watch.py")
+        shell.save("quic/nats-services.md", "async def invoice", "invoice.py")
+        shell.save("quic/nats-services.md", "async def watch", "watch.py")
         shell.write("main.py", STREAMING_SHOP)
         shell.type("cat invoice.py watch.py main.py >shop.py && head -c 1500000 /dev/urandom >invoice.pdf")
         shell.start("nats-server", "Server is ready")
@@ -198,13 +198,13 @@ class Guides(Page):
         shell.type(f"{ROOT}/cmtp-client/sdk/node/assemble {library} node_modules/cmtp")
         shell.write("key", self.serve_https(shell, "orders", "api.example.com"))
         shell.substitutions["did:key:z6Mk…"] = shell.value("cmtpd did")
-        shell.save("guides/nodejs.md", "@key", "client.mjs")
+        shell.save("quic/nodejs.md", "@key", "client.mjs")
         self.assertIn("id: 7", shell.type("node client.mjs"))
         shell.type("cmtp verify 7.cmtp --pin $(cmtpd did)")
         shell.stop()
 
         self.serve_shop(shell)
-        shell.save("guides/nodejs.md", "shop/orders/create", "order.mjs")
+        shell.save("quic/nodejs.md", "shop/orders/create", "order.mjs")
         self.assertIn("accepted", shell.type("node order.mjs"))
         shell.type("cmtp verify order.cmtp --pin $(cmtpd did)")
 
@@ -215,8 +215,8 @@ class Guides(Page):
         self.serve_api()
         shell.write("node.toml", route)
         shell.start("cmtpd serve --config node.toml")
-        shell.write("node.toml", route + first("guides/oidc.md", "toml").replace("https://login.example", provider))
-        shell.run("guides/oidc.md", "cmtpd reload")
+        shell.write("node.toml", route + first("identity/oidc.md", "toml").replace("https://login.example", provider))
+        shell.run("identity/oidc.md", "cmtpd reload")
 
         def approve(found):
             subprocess.run(["node", TESTS / "oidc/user.mjs", found[1], "approve"], check=True)
@@ -224,17 +224,17 @@ class Guides(Page):
         ada = self.shell("ada")
         ada.replies[r"Open (http\S+) "] = approve
         ada.type("cmtp id new --no-passphrase")
-        self.assertIn("corp/editors", ada.run("guides/oidc.md", "cmtp login"))
+        self.assertIn("corp/editors", ada.run("identity/oidc.md", "cmtp login"))
         call = "cmtp call cmtp://node.example/orders/v1/orders --data hi"
         ada.type(call)
-        shell.run("guides/oidc.md", "member remove")
+        shell.run("identity/oidc.md", "member remove")
         self.assertNotEqual(ada.attempt(call)[0], 0)
 
         # The command explains a failure, so it gets a token for another audience.
         token = f"curl -fsS -u billing:secret -d grant_type=client_credentials {provider}/token"
         shell.write("token.jwt", re.search('"access_token":"(.*?)"', shell.type(token))[1])
         with self.assertRaisesRegex(AssertionError, "(?s)audience.*exited 1"):
-            shell.run("guides/oidc.md", "--token")
+            shell.run("identity/oidc.md", "--token")
 
     def test_personas(self):
         shell = self.shell()
@@ -243,10 +243,10 @@ class Guides(Page):
         self.addCleanup(shell.attempt, "for home in ~/.config/cmtp ~/second ~/third; do CMTP_HOME=$home cmtp id lock; done")
         shell.replies["Type the 24 words"] = lambda _: " ".join(re.findall(r"(?m)^ ?\d+\. (\w+)$", shell.transcript))
         steps = {"on another host": lambda: shell.type("export CMTP_HOME=~/second")}
-        main, *_, restored, _ = re.findall(r"did:key:\w+", shell.run("guides/personas.md", "cmtp id new", before=steps))
+        main, *_, restored, _ = re.findall(r"did:key:\w+", shell.run("identity/personas.md", "cmtp id new", before=steps))
         self.assertEqual(restored, main)
         steps = {"on another host": lambda: shell.type("WORK=$(cmtp id show) && export CMTP_HOME=~/third")}
-        shell.run("guides/personas.md", "persona add", before=steps)
+        shell.run("identity/personas.md", "persona add", before=steps)
         shell.type('[ "$(cmtp id show work)" = "$WORK" ]')
 
     def test_python(self):
@@ -255,13 +255,13 @@ class Guides(Page):
         (shell.home / "cmtp/_native.abi3.so").symlink_to(Path(os.environ["CMTP_BIN"], "libcmtp_python.so"))
         shell.write("key", self.serve_https(shell, "orders", "api.example.com"))
         shell.substitutions["did:key:z6Mk…"] = shell.value("cmtpd did")
-        shell.save("guides/python.md", "@key", "client.py")
+        shell.save("quic/python.md", "@key", "client.py")
         shell.type(f"{os.environ['CMTP_PYTHON']} client.py")
         shell.type("cmtp verify 7.cmtp --pin $(cmtpd did)")
         shell.stop()
 
         self.serve_shop(shell)
-        shell.save("guides/python.md", "shop/orders/create", "order.py")
+        shell.save("quic/python.md", "shop/orders/create", "order.py")
         self.assertIn("accepted", shell.type(f"{os.environ['CMTP_PYTHON']} order.py"))
         shell.type("cmtp verify order.cmtp --pin $(cmtpd did)")
 
@@ -271,7 +271,7 @@ class Guides(Page):
         shell.start("cmtpd serve --api orders=http://127.0.0.1:8080")
         shell.type("cmtp id new --no-passphrase && cmtp id persona add ci && cmtp id export ci -o ci.persona --no-passphrase")
         shell.type("export CI_DID=$(cmtp id show ci) CMTP_URL=cmtp://$(cmtpd did)@127.0.0.1 CMTP_IDENTITY=@ci.persona")
-        self.assertIn('{"id": 7}', shell.run("guides/service-accounts.md", "cmtpd grant"))
+        self.assertIn('{"id": 7}', shell.run("identity/service-accounts.md", "cmtpd grant"))
 
 
 STREAMING_SHOP = """

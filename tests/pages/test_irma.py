@@ -29,16 +29,16 @@ class Irma(Page):
         installed = os.environ["CMTP_IRMA"]
         shell = self.shell(path=[installed])
         self.install_scheme(shell)
-        shell.run("guides/irma.md", "genrsa")
-        shell.write("irma.json", first("guides/irma.md", "json").replace("https://irma.node.example", "https://127.0.0.1:8088"))
+        shell.run("identity/irma.md", "genrsa")
+        shell.write("irma.json", first("identity/irma.md", "json").replace("https://irma.node.example", "https://127.0.0.1:8088"))
         shell.start("yivi irma server --config irma.json", "")
         await_port(8088)
-        table = first("guides/irma.md", "toml").replace("https://irma.node.example", "http://127.0.0.1:8088")
+        table = first("identity/irma.md", "toml").replace("https://irma.node.example", "http://127.0.0.1:8088")
         shell.write("node.toml", table.replace("/etc/cmtpd", str(shell.home)))
         shell.type("cmtpd issuer check yivi --config node.toml")
 
         shell.start("cmtpd serve")
-        [policy] = [text for language, text in fenced("guides/irma.md") if language == "text"]
+        [policy] = [text for language, text in fenced("identity/irma.md") if language == "text"]
         shell.write(".local/share/cmtpd/policies/operator.cedar", policy)
         shell.type("cmtpd reload && cmtp id new --no-passphrase && DID=$(cmtpd did)")
 
@@ -59,9 +59,9 @@ class Irma(Page):
         session = "yivi irma session --noqr --disable-schemes-update --url http://127.0.0.1:port"
         shell.substitutions = {"yivi irma session": session, "pbdf.sidn-pbdf.email.email": f"{CARD}.university"}
         shell.replies[r'\{"u":.*\}'] = scan
-        result = shell.run("guides/irma.md", "--sign").partition("Session result:")[2]
+        result = shell.run("identity/irma.md", "--sign").partition("Session result:")[2]
         shell.write("signature.json", json.dumps(json.JSONDecoder().raw_decode(result.strip())[0]["signature"]))
-        shell.run("guides/irma.md", "@signature.json")
+        shell.run("identity/irma.md", "@signature.json")
 
         shell.type("export CMTP_HOME=~/caller && cmtp id new --no-passphrase && cmtp login cmtp://$DID@node.example --yes")
         if "CMTP_ALL" in os.environ:
@@ -72,4 +72,4 @@ class Irma(Page):
         else:
             # Linking takes long, so the default tests use the program that tests/install has built.
             shell.substitutions["go run -C cmtp-client/examples/irma ./attestation"] = f"{installed}/attestation"
-        self.assertIn('university = "Radboud"', shell.run("guides/irma.md", "./attestation"))
+        self.assertIn('university = "Radboud"', shell.run("identity/irma.md", "./attestation"))

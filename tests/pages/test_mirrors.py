@@ -19,7 +19,7 @@ class Install(Page):
         kept = {"npm_config_userconfig": Path.home() / ".npmrc", "npm_config_cache": Path.home() / ".npm", **kept}
         shell = self.shell(**kept)
         shutil.copytree(ROOT / "cmtp-client/mirror", shell.home / "cmtp-client/mirror", ignore=shutil.ignore_patterns("node_modules"))
-        shell.run("guides/mirrors.md", "npm ci")
+        shell.run("services/mirrors.md", "npm ci")
         self.assertIn("cmtp-mirror keep", shell.type("~/.local/bin/cmtp-mirror --help"))
 
 
@@ -34,19 +34,19 @@ class Mirror(Page):
         shell.type("NODE_DID=$(cmtpd did) && cmtp id persona add mirror && cmtp id export mirror -o mirror.persona --no-passphrase")
         shell.type("cmtp put cmtp://127.0.0.1/0x001:color blue && cmtp pub cmtp://127.0.0.1/notices hello")
         shell.type("cmtp call cmtp://127.0.0.1/0xS:echo --data hi --receipt proof --save response.cmtp")
-        policy = first("guides/mirrors.md", "cedar").replace("did:key:z6Mk…", shell.value("cmtp id show mirror"))
+        policy = first("services/mirrors.md", "cedar").replace("did:key:z6Mk…", shell.value("cmtp id show mirror"))
         shell.write(".local/share/cmtpd/policies/mirror.cedar", policy)
         shell.type("cmtpd reload")
 
         serves = {"cmtp-mirror": "[0-9a-f]{64}"}
-        key = re.search(serves["cmtp-mirror"], shell.run("guides/mirrors.md", "CMTP_IDENTITY", serves=serves))[0]
+        key = re.search(serves["cmtp-mirror"], shell.run("services/mirrors.md", "CMTP_IDENTITY", serves=serves))[0]
         shell.stop()
-        self.assertIn(key, shell.run("guides/mirrors.md", "--public-for-ever", serves=serves))
+        self.assertIn(key, shell.run("services/mirrors.md", "--public-for-ever", serves=serves))
         shell.start(f"cmtp-mirror keep {key} --peer 127.0.0.1:4480 --data copy", "4482")
         for path in "log/0/checkpoint", "state/0xS:0x001:color", "channel/notices/1":
             until(f"the keeper has {path}", lambda path=path: shell.attempt(f"curl -fsS -o /dev/null http://127.0.0.1:4482/{path}")[0] == 0)
         auditor = self.shell("auditor", NODE_DID=shell.value("cmtpd did"))
         shutil.copy(shell.home / "response.cmtp", auditor.home)
-        auditor.run("guides/mirrors.md", "curl -fO")
-        shell.save("guides/mirrors.md", "Corestore", "peer.mjs")
+        auditor.run("services/mirrors.md", "curl -fO")
+        shell.save("services/mirrors.md", "Corestore", "peer.mjs")
         self.assertRegex(shell.type(f"KEY={key} node peer.mjs"), r"(?s)hello.*\d+ bytes for cmtp verify")

@@ -16,7 +16,7 @@ LAYERS = ["origin", "admit", "dispatch", "serve"]
 
 def session():
     """Returns each command of the guide's console blocks, with the output that is shown."""
-    blocks = "".join(text for language, text in fenced("guides/nats-services.md") if language == "console")
+    blocks = "".join(text for language, text in fenced("quic/nats-services.md") if language == "console")
     return [step.split("\n", 1) for step in re.split(r"^\$ ", blocks, flags=re.MULTILINE)[1:]]
 
 
@@ -37,13 +37,13 @@ class Micro(unittest.TestCase):
 
     def test_micro_nodejs(self):
         self.shell.type(f"ln -s {os.environ['NODE_PATH']} .")
-        self.shell.save("guides/nats-services.md", "client.services.add", "shop.mjs")
-        self.follow_guide(lambda: self.shell.run("guides/nats-services.md", "node shop.mjs", serves={"node": "is ready"}))
+        self.shell.save("quic/nats-services.md", "client.services.add", "shop.mjs")
+        self.follow_guide(lambda: self.shell.run("quic/nats-services.md", "node shop.mjs", serves={"node": "is ready"}))
 
     def test_micro_go(self):
         self.shell.type(f"cp {ROOT}/tests/interop/nats-micro/go.* . && export GOMODCACHE={os.environ['CMTP_APPS']}/nats-micro")
-        self.shell.save("guides/nats-services.md", "package main", "shop.go")
-        self.follow_guide(lambda: self.shell.run("guides/nats-services.md", "go run", serves={"go run": "is ready"}))
+        self.shell.save("quic/nats-services.md", "package main", "shop.go")
+        self.follow_guide(lambda: self.shell.run("quic/nats-services.md", "go run", serves={"go run": "is ready"}))
 
     def follow_guide(self, start_service=None):
         """Types the guide's commands. `start_service` replaces the command that starts the Python service."""

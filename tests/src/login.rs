@@ -77,12 +77,12 @@ impl Login {
     }
 }
 
-/// Returns the first code block in `language` of a page in `docs/guides`.
+/// Returns the first code block in `language` of a page below `docs`.
 ///
 /// # Panics
 /// If there is none.
 pub fn guide_block(page: &str, language: &str) -> String {
-    let text = fs::read_to_string(root().join("docs/guides").join(page)).expect("the page exists");
+    let text = fs::read_to_string(root().join("docs").join(page)).expect("the page exists");
     let (_, rest) = text.split_once(&format!("```{language}\n")).expect("it has such a block");
     rest.split("```").next().unwrap_or_default().to_owned()
 }

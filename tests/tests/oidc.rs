@@ -18,10 +18,11 @@ fn script(name: &str) -> Command {
 }
 
 fn start(provider: &Service, more: &str) -> Node {
-    let config = guide_block("oidc.md", "toml").replace("https://login.example", &provider.place);
+    let config =
+        guide_block("identity/oidc.md", "toml").replace("https://login.example", &provider.place);
     let mut node = Node::start(&(config + more));
     node.kill();
-    write_policies(&node, &guide_block("../reference/oidc.md", "cedar"));
+    write_policies(&node, &guide_block("reference/oidc.md", "cedar"));
     node.restart();
     node
 }

@@ -93,15 +93,15 @@ fn changed_paths_select_their_checks() {
         ("cmtp-server/src/bin/cmtpd/mine.rs", "core errors:: mine:: reference:: rust"),
         ("cmtp-server/extensions/miner/src/new.rs", "core errors:: mine:: reference:: rust"),
         ("cmtp-client/jetstream/src/new.rs", "core errors:: nats reference:: rust"),
-        ("docs/guides/names.md\nCHANGELOG.md", "readme"),
+        ("docs/services/names.md\nCHANGELOG.md", "readme"),
         // A test reads this guide, and another module imports from this one.
-        ("docs/guides/oidc.md", "oidc:: readme"),
+        ("docs/identity/oidc.md", "oidc:: readme"),
         ("tests/tests/linearizability.rs", "cluster:: linearizability:: rules:: rust"),
         ("cmtp-server/tests/gateway/access.rs", "rules:: rust unit"),
         ("tests/lint/ruff.toml", "lint scripts::"),
         ("cmtp-server/src/bin/cmtpd/miner.rs", "everything"),
         ("cmtp-client/shared/view/Cargo.toml", "everything"),
-        ("docs/guides/names.md\ncmtp-codec/src/lib.rs", "everything"),
+        ("docs/services/names.md\ncmtp-codec/src/lib.rs", "everything"),
         ("Cargo.lock\ncmtp-client/mirror/src/log.js", "everything mirror"),
         ("a new file", "everything"),
     ] {

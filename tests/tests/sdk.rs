@@ -83,7 +83,7 @@ impl Guide {
     fn new(package: &str) -> Self {
         let environment = Path::new(&env::var_os("CMTP_INSTALLED").unwrap()).join(package);
         let is_python = package != "npm";
-        let page = if is_python { "docs/guides/python.md" } else { "docs/guides/nodejs.md" };
+        let page = if is_python { "docs/quic/python.md" } else { "docs/quic/nodejs.md" };
         let port = reserve_port();
         let text = fs::read_to_string(root().join(page)).unwrap();
         let text = text.replace("8080", &port.to_string());

@@ -1,5 +1,5 @@
 //! Members, groups, invitations and removal. The main tests are
-//! `docs/guides/access-control.md` and `docs/reference/teams.md`.
+//! `docs/identity/access-control.md` and `docs/reference/teams.md`.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// cmtp-mirror publishes a node's log, State and channels to Hypercore peers. See docs/guides/mirrors.md.
+// cmtp-mirror publishes a node's log, State and channels to Hypercore peers. See docs/services/mirrors.md.
 //
 // It never speaks CMTP or checks a signature itself: `cmtp` does both. Start at serve.js and keep.js.
 

@@ -1,4 +1,4 @@
-// The commands and the program of docs/guides/mirrors.md. The working directory must be the root of the checkout.
+// The commands and the program of docs/services/mirrors.md. The working directory must be the root of the checkout.
 
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";

@@ -1,4 +1,4 @@
-// The service billing, which only reads one of the node's headers. See docs/guides/nats-system.md.
+// The service billing, which only reads one of the node's headers. See docs/quic/nats-system.md.
 
 import { connect } from "nats";
 

@@ -1,4 +1,4 @@
-// The service orders takes an order, and calls stock and billing through the node. See docs/guides/nats-system.md.
+// The service orders takes an order, and calls stock and billing through the node. See docs/quic/nats-system.md.
 package main
 
 import (

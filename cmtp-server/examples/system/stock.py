@@ -1,4 +1,4 @@
-"""The service stock, which knows nothing about CMTP. See docs/guides/nats-system.md."""
+"""The service stock, which knows nothing about CMTP. See docs/quic/nats-system.md."""
 
 import asyncio
 import json

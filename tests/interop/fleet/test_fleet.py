@@ -1,4 +1,4 @@
-"""A fleet under load, and under each failure of docs/guides/scaling.md."""
+"""A fleet under load, and under each failure of docs/operations/scaling.md."""
 
 import collections
 import concurrent.futures

@@ -23,15 +23,15 @@ class Pages(Scene):
             "/var/lib/cmtpd": self.folder / "restored",
         }
         route = f'[[route]]\napi = "orders"\nto = "http://127.0.0.1:{self.api_port}"\npublic = ["localhost"]\n'
-        shell.write("cmtpd.toml", f'[https]\nlisten = "127.0.0.1:443"\n{route}{first("guides/scaling.md", "toml")}')
-        shell.run("guides/scaling.md", "AWS_REGION", serves={"cmtpd serve": LISTENS})
+        shell.write("cmtpd.toml", f'[https]\nlisten = "127.0.0.1:443"\n{route}{first("operations/scaling.md", "toml")}')
+        shell.run("operations/scaling.md", "AWS_REGION", serves={"cmtpd serve": LISTENS})
         shell.type("DID=$(cmtpd did) KEY=$(cmtpd api-key add acme) && cmtpd keys export-root root.key")
         shell.type("export CURL_CA_BUNDLE=~/.local/share/cmtpd/certificates/localhost.pem")
         shell.type('curl -fsS -H "x-api-key: $KEY" "https://localhost/v1/orders/[1-25]" -D headers')
         until("the calls are archived", lambda: "orders/25" in shell.attempt("cmtp audit search s3://evidence/prod")[1])
-        shell.run("guides/scaling.md", "--max-age")
+        shell.run("operations/scaling.md", "--max-age")
         shell.type("cmtp verify order.cmtp --pin $DID")
-        shell.run("guides/scaling.md", "rehearsal")
+        shell.run("operations/scaling.md", "rehearsal")
 
         shell.stop()
         shell.type("rm -r ~/.local/share/cmtpd")

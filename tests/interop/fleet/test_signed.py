@@ -1,4 +1,4 @@
-"""Signed calls to a fleet, through tunnels behind HAProxy and over UDP. See docs/guides/scaling.md."""
+"""Signed calls to a fleet, through tunnels behind HAProxy and over UDP. See docs/operations/scaling.md."""
 
 import concurrent.futures
 import http.client
@@ -351,7 +351,7 @@ class Commands(Signed):
 
     def test_the_guide_logs_in_calls_and_verifies(self):
         self.start(2)
-        script = block("guides/scaling.md", "cmtp login").replace("api.example.com", self.address)
+        script = block("operations/scaling.md", "cmtp login").replace("api.example.com", self.address)
         variables = {**self.environment, "FLEET": self.pin, "PATH": f"{BIN}:{os.environ['PATH']}"}
         self.assertIn("signed by caller", subprocess.check_output(["bash", "-ec", script], cwd=self.folder, env=variables, text=True, stderr=subprocess.STDOUT))
 

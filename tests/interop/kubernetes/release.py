@@ -21,8 +21,8 @@ def yaml_blocks(page):
 ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "cmtp-server/helm"
 ALERTS = ROOT / "cmtp-server/monitoring/alerts.yaml"
-VALUES, CLUSTER, INGRESS, PLATFORM, PRIVATE_AUTHORITY, AUTOSCALING = yaml_blocks("docs/guides/kubernetes.md")
-FLEET, SIGNED_CALLS = yaml_blocks("docs/guides/scaling.md")
+VALUES, CLUSTER, INGRESS, PLATFORM, PRIVATE_AUTHORITY, AUTOSCALING = yaml_blocks("docs/operations/kubernetes.md")
+FLEET, SIGNED_CALLS = yaml_blocks("docs/operations/scaling.md")
 HOST = "api.example.com"
 # The bodies of the writes that have reached the API.
 writes = []

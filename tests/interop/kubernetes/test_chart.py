@@ -1,4 +1,4 @@
-"""The Helm chart, with the values of docs/guides/kubernetes.md. tests/interop/kubernetes/run starts this."""
+"""The Helm chart, with the values of docs/operations/kubernetes.md. tests/interop/kubernetes/run starts this."""
 
 import json
 import os

@@ -45,12 +45,12 @@ class Pages(Release):
     def install_node(self, values):
         """Installs a single node, and exports its root key. Returns its DID, an API key and the link of a proof."""
         self.shell.write("values.yaml", values)
-        self.shell.run("guides/kubernetes.md", "create secret tls")
-        output = self.shell.run("guides/kubernetes.md", "api-key add billing")
+        self.shell.run("operations/kubernetes.md", "create secret tls")
+        output = self.shell.run("operations/kubernetes.md", "api-key add billing")
         did, key = re.search(r"did:key:\w+", output)[0], re.search(r"cmtp_\w+", output)[0]
         status, link = self.call(key)
         self.assertEqual(status, "200")
-        self.shell.run("guides/kubernetes.md", "export-root")
+        self.shell.run("operations/kubernetes.md", "export-root")
         self.assertNotIn("root.key", self.pod(0).exec("ls", "/var/lib/cmtpd").stdout)
         return did, key, link
 
@@ -58,12 +58,12 @@ class Pages(Release):
         shell = self.shell
         did, key, link = self.install_node(VALUES)
         shell.type(f"DID={did}")
-        shell.run("guides/kubernetes.md", "cmtpd backup")
-        shell.run("guides/kubernetes.md", "maintenance=true", before=self.maintenance())
+        shell.run("operations/kubernetes.md", "cmtpd backup")
+        shell.run("operations/kubernetes.md", "maintenance=true", before=self.maintenance())
         self.assert_proofs([link], key, did)
 
         shell.type("cp chain.pem ca.crt")
-        shell.run("guides/kubernetes.md", "storage-ca")
+        shell.run("operations/kubernetes.md", "storage-ca")
         self.assertIn("ca.crt", api.request("GET", f"/api/v1/namespaces/{self.namespace}/configmaps/storage-ca")["data"])
 
     def test_a_single_node_is_restored_from_the_archive(self):
@@ -76,7 +76,7 @@ class Pages(Release):
         shell.type("helm upgrade api cmtp-server/helm --values values.yaml --set maintenance=true")
         wait()
         shell.type("kubectl cp root.key api-0:/tmp/root.key")
-        shell.run("guides/kubernetes.md", "restore s3://")
+        shell.run("operations/kubernetes.md", "restore s3://")
         shell.type("helm upgrade api cmtp-server/helm --values values.yaml --wait")
         self.assert_proofs([link], key, did)
 
@@ -85,11 +85,11 @@ class Pages(Release):
         shell.write("values.yaml", VALUES)
         shell.write("cluster.yaml", CLUSTER)
         shell.type("kubectl create secret tls api-tls --cert chain.pem --key key.pem")
-        self.assertIn("leader", shell.run("guides/kubernetes.md", "api-join"))
+        self.assertIn("leader", shell.run("operations/kubernetes.md", "api-join"))
         key = self.cmtpd("api-key", "add", "billing")
         self.assertEqual(self.call(key, service="api-pods")[0], "200")
         self.helm(VALUES.replace("orders:8080", "orders:8081"), CLUSTER, wait=False)
-        shell.run("guides/kubernetes.md", "cluster apply")
+        shell.run("operations/kubernetes.md", "cluster apply")
         self.assertEqual(self.call(key, service="api-pods")[0], "503")
 
     def test_a_fleet_is_installed_and_operated(self):
@@ -100,8 +100,8 @@ class Pages(Release):
         shell.type(f"FLEET={fleet} && cmtpd api-key add admin --file console.json --group console")
         shell.write("values.yaml", FLEET.replace("fleet:z6Mk…", fleet).replace("replicas: 3", "replicas: 4"))
         shell.write("fleet.toml", f'archive.url = "s3://evidence/prod"\nfleet.id = "{fleet}"')
-        shell.run("guides/scaling.md", "api-fleet")
-        shell.repeat("guides/scaling.md", "helm upgrade")
+        shell.run("operations/scaling.md", "api-fleet")
+        shell.repeat("operations/scaling.md", "helm upgrade")
         self.assertIn("[pod/api-maintain", shell.run("operations/troubleshooting.md", "kubectl logs"))
 
         # Each node gets more than 20 entries.
@@ -110,24 +110,24 @@ class Pages(Release):
                 self.curl(f"{self.pod(number).address}:8443", "/v1/orders", "--oauth2-bearer", key)
         self.curl(self.listener("api"), self.call(key)[1], "--oauth2-bearer", key, "-o", self.home / "order.cmtp")
         until("the calls are archived", lambda: shell.attempt("cmtp audit show s3://evidence/prod 3/20 --pin $FLEET")[0] == 0)
-        self.assertIn("api_key/acme", shell.run("guides/scaling.md", "cmtp audit show s3://evidence/prod 3"))
+        self.assertIn("api_key/acme", shell.run("operations/scaling.md", "cmtp audit show s3://evidence/prod 3"))
 
-        shell.run("guides/scaling.md", "console.json")
-        shell.run("guides/scaling.md", "fleet block")
+        shell.run("operations/scaling.md", "console.json")
+        shell.run("operations/scaling.md", "fleet block")
         shell.type("cmtpd api-key remove acme --file orders.json")
-        shell.run("guides/scaling.md", "fleet erase")
-        shell.repeat("guides/scaling.md", "--api-keys")
+        shell.run("operations/scaling.md", "fleet erase")
+        shell.repeat("operations/scaling.md", "--api-keys")
         self.assertEqual([self.call(it)[0] for it in (key, other)], ["401", "200"])
 
         shell.replies[r"(?m)^\$ \Z"] = "exit"
-        shell.run("guides/kubernetes.md", "maintenance=api-0", before=self.maintenance())
+        shell.run("operations/kubernetes.md", "maintenance=api-0", before=self.maintenance())
         old = self.pod(0)
-        shell.run("guides/kubernetes.md", "rollout restart")
+        shell.run("operations/kubernetes.md", "rollout restart")
         self.assertIsNot(self.pod(0), old)
 
         shell.type("helm upgrade api cmtp-server/helm --values values.yaml --set fleet.replicas=3 --wait")
         self.kubectl("wait", "--for=delete", "pod/api-3", "--timeout=200s")
-        shell.run("guides/scaling.md", "retire api-3")
-        shell.run("guides/scaling.md", "delete pvc")
-        shell.run("guides/scaling.md", "--revoke")
+        shell.run("operations/scaling.md", "retire api-3")
+        shell.run("operations/scaling.md", "delete pvc")
+        shell.run("operations/scaling.md", "--revoke")
         self.assertIn("revoked", shell.attempt("cmtpd fleet status --config fleet.toml")[1])

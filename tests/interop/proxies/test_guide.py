@@ -1,4 +1,4 @@
-"""The files of docs/guides/existing-proxy.md, with other names and folders."""
+"""The files of docs/gateway/existing-proxy.md, with other names and folders."""
 
 import base64
 import hashlib
@@ -43,7 +43,7 @@ def site(request, world, servers, tmp_path):
     (tmp_path / "index.html").write_text("home")
     sockets, heads = socket.create_server(("127.0.0.1", 0)), []
     threading.Thread(target=serve_sockets, args=[sockets, heads], daemon=True).start()
-    blocks = dict(fenced("guides/existing-proxy.md"))
+    blocks = dict(fenced("gateway/existing-proxy.md"))
     for old, new in {
         "shop.example.com": "localhost",
         '"http://127.0.0.1:8080"': f'"{servers.shop.url}"\npaths = {{ "/v1/socket" = "http://127.0.0.1:{sockets.getsockname()[1]}" }}',

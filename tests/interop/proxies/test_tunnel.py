@@ -97,9 +97,9 @@ def direct(servers, bus):
 
 @pytest.fixture(scope="session")
 def behind_nginx(servers, bus):
-    """The node and the nginx of docs/guides/tunnel.md."""
+    """The node and the nginx of docs/quic/tunnel.md."""
     address, host = f"{ADDRESSES['front']}:443", f"front.{DOMAIN}"
-    blocks = dict(fenced("guides/tunnel.md"))
+    blocks = dict(fenced("quic/tunnel.md"))
     for old, new in {
         "shop.example.com": host,
         "listen 443": f"listen {address}",

@@ -1,4 +1,4 @@
-// Follows docs/guides/browser.md.
+// Follows docs/quic/browser.md.
 import { execFileSync, spawn } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -11,7 +11,7 @@ import { block, customer, ORIGIN, ROOT, until } from "./shop.mjs";
 test("the guide leads to a verified proof", async t => {
   const home = mkdtempSync(join(tmpdir(), "home-"));
   const options = { cwd: home, env: { HOME: home, PATH: `${process.env.CMTP_BIN}:${process.env.PATH}` } };
-  const guide = text => block("guides/browser.md", text);
+  const guide = text => block("quic/browser.md", text);
   const type = commands => execFileSync("bash", ["-ec", commands], { ...options, encoding: "utf8" });
   const isIn = (name, text) => existsSync(join(home, name)) && readFileSync(join(home, name), "utf8").includes(text);
   const background = command => {

@@ -49,7 +49,7 @@ export class Shop {
     const shop = new Shop(), site = shop.path("site");
     cpSync(join(ROOT, "cmtp-client/examples/web"), site, { recursive: true });
     cpSync(process.env.CMTP_WEB, join(site, "cmtp"), { recursive: true });
-    writeFileSync(shop.path("shop.toml"), `http.listen = "127.0.0.1:9433"\n${configure(block("guides/browser.md", "[https]"))}`);
+    writeFileSync(shop.path("shop.toml"), `http.listen = "127.0.0.1:9433"\n${configure(block("quic/browser.md", "[https]"))}`);
     if (host) {
       const request = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=shop -addext subjectAltName=DNS:${host}`;
       execFileSync("openssl", `${request} -out cert.pem -keyout key.pem`.split(" "), { cwd: shop.folder, stdio: "ignore" });

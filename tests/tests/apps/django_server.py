@@ -17,7 +17,7 @@ from django.http import HttpResponse
 from django.template import RequestContext, Template
 from django.urls import path
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/guides/own-credentials.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/gateway/own-credentials.md"
 examples = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)
 [middleware] = [code for code in examples if "def name_user" in code]
 Path("guide.py").write_text(middleware)

@@ -68,7 +68,8 @@ impl Server {
         )
         .unwrap();
         fs::write(file("irma-request.key"), BASE64.encode(&[7; 32]) + "\n").unwrap();
-        let mut config: Value = serde_json::from_str(&guide_block("irma.md", "json")).unwrap();
+        let mut config: Value =
+            serde_json::from_str(&guide_block("identity/irma.md", "json")).unwrap();
         let local = json!({
             "url": format!("http://{address}"), "port": port, "production": false,
             "schemes_path": "schemes", "schemes_update": 0, "privkeys": installed().join("keys"),
@@ -165,7 +166,7 @@ impl Server {
 
     /// Returns the guide's `[[issuer]]` table for this server, with more lines.
     pub fn table(&self, more: &str) -> String {
-        let table = guide_block("irma.md", "toml")
+        let table = guide_block("identity/irma.md", "toml")
             .replace("https://irma.node.example", &format!("http://{}", self.address));
         table.replace("/etc/cmtpd", self.directory.path().to_str().unwrap()) + more
     }
@@ -190,7 +191,7 @@ pub fn start_node(config: &str) -> Node {
     let mut node = Node::start_logging(config);
     node.kill();
     let operator = "permit (principal, action, resource) when { context.granted == \"operator\" };";
-    write_policies(&node, &(guide_block("irma.md", "cedar") + operator));
+    write_policies(&node, &(guide_block("identity/irma.md", "cedar") + operator));
     node.restart();
     node
 }

@@ -34,7 +34,7 @@ fn wait_for_link(node: &Node, state: &str) {
     until(&format!("the link is {state}"), || (peers(node)[0]["link"] == state).then_some(()));
 }
 
-/// Sets up two nodes and a buyer with the commands of docs/guides/mesh.md. Returns the buyer, and
+/// Sets up two nodes and a buyer with the commands of docs/quic/mesh.md. Returns the buyer, and
 /// the output of the bank's `peer add`.
 fn connect(shop: &Node, bank: &Node, rights: &str) -> (Home, String) {
     let served = cmtpd(bank, &format!("peer add shop {} {rights} --group buyers", shop.did))

@@ -77,7 +77,7 @@ impl Packages {
 }
 
 fn example(language: &str, server: &NatsServer, node: &Node) -> String {
-    let page = fs::read_to_string(root().join("docs/guides/nats-callers.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/quic/nats-callers.md")).unwrap();
     let code = page.split("```").find_map(|block| block.strip_prefix(language)).unwrap();
     code.replace("nats://127.0.0.1:4222", &server.url).replace("did:key:z6Mk…", &node.did)
 }

@@ -98,7 +98,7 @@ fn verify_checks_the_files_the_signer_and_the_timestamp_of_a_container() {
 #[test]
 fn the_commands_in_the_guide_reject_swapped_missing_and_added_files() {
     let (shop, container) = exported();
-    let guide = fs::read_to_string(root().join("docs/guides/disputes.md")).unwrap();
+    let guide = fs::read_to_string(root().join("docs/evidence/disputes.md")).unwrap();
     let block = guide.split("```").find(|block| block.contains("openssl cms")).unwrap();
     let commands =
         Vec::from_iter(block.lines().filter_map(|line| line.strip_prefix("$ "))).join("\n");

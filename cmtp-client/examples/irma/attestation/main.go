@@ -1,5 +1,5 @@
 // Command attestation verifies that an operator signed "I run the CMTP node DID" with IRMA, and prints
-// the attributes of the signature. See docs/guides/irma.md.
+// the attributes of the signature. See docs/identity/irma.md.
 //
 //	attestation SCHEMES DID <signature.json
 package main

@@ -1,4 +1,4 @@
-//! The listener behind a load balancer, and under a browser's load. See `docs/guides/load-balancers.md`.
+//! The listener behind a load balancer, and under a browser's load. See `docs/gateway/load-balancers.md`.
 
 mod apps;
 mod connections;

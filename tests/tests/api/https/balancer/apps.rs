@@ -79,7 +79,7 @@ impl Clients<'_> {
 
 /// Returns the code blocks of the manual in this language.
 fn examples(language: &str) -> Vec<String> {
-    let manual = fs::read_to_string(root().join("docs/guides/load-balancers.md")).unwrap();
+    let manual = fs::read_to_string(root().join("docs/gateway/load-balancers.md")).unwrap();
     let start = format!("```{language}\n");
     manual.split(&start).skip(1).map(|it| it.split("```").next().unwrap().to_owned()).collect()
 }
