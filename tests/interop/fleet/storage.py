@@ -1,6 +1,7 @@
 """SeaweedFS or MinIO on loopback, and a line to it that a test can cut."""
 
 import contextlib
+import errno
 import hashlib
 import hmac
 import json
@@ -12,6 +13,7 @@ import socket
 import subprocess
 import threading
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 
@@ -32,15 +34,23 @@ def until(what, attempt, seconds=60):
     raise AssertionError(f"timed out until {what}; the last error was {error}")
 
 
-def free_port(taken=set()):  # noqa: B006
-    """Returns a port that the kernel does not hand out by itself, and that no other test uses."""
+def free_port(claims=[]):  # noqa: B006
+    """Returns a port that neither the kernel, the manual nor another test uses.
+
+    A server may bind its port many seconds later. So this process claims the number until it ends, with an abstract socket.
+    """
     while True:
-        port = random.randrange(5000, 9000)
-        with contextlib.suppress(OSError), socket.socket() as probe:
-            probe.bind(("127.0.0.1", port))
-            if port not in taken:
-                taken.add(port)
-                return port
+        port, claim = random.randrange(5000, 7000), socket.socket(socket.AF_UNIX)
+        try:
+            claim.bind(f"\0cmtp-test-port-{port}")
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError as error:
+            claim.close()
+            if error.errno != errno.EADDRINUSE:
+                raise
+        else:
+            claims.append(claim)
+            return port
 
 
 class S3:
@@ -97,9 +107,22 @@ class Server(S3):
     def launch(self, command, folder, environment=None):
         with open(folder / "log", "w") as log:
             self.process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log, env=environment)
-        for bucket in ("records", "keys"):
-            until("the storage is up", lambda bucket=bucket: self.request("PUT", bucket) is not None)
-            until("the storage stores objects", lambda bucket=bucket: self.request("PUT", f"{bucket}/ready", b"yes") is not None)
+        try:
+            for bucket in ("records", "keys"):
+                until("the storage stores objects", lambda bucket=bucket: self.prepare(bucket), seconds=180)
+        except AssertionError as error:
+            self.close()
+            raise AssertionError(f"{error}\n{(folder / 'log').read_text()[-3000:]}") from None
+
+    def prepare(self, bucket):
+        assert self.process.poll() is None, f"the storage exited with {self.process.returncode}"
+        try:
+            self.request("PUT", bucket)
+        except urllib.error.HTTPError as error:
+            # An earlier attempt may have created the bucket, although it failed.
+            if error.code != 409:
+                raise
+        return self.request("PUT", f"{bucket}/ready", b"yes") is not None
 
     def close(self):
         self.process.kill()
