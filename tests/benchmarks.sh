@@ -109,7 +109,7 @@ door_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
-named_suite gateways "the node's HTTPS listener compared with nginx, Caddy and Traefik"
+named_suite gateways "the node's gateway compared with nginx, Caddy and Traefik"
 gateways() {
     tests/install gateways
     cargo build --release --workspace --locked --bins
@@ -175,19 +175,19 @@ screenshot() {
         "$CMTP_VENV"/lib/python*/site-packages/libfaketime/vendor/libfaketime/src/libfaketimeMT.so.1 docs/images/console.png
 }
 
-named_suite https-memory "the HTTPS listener's memory with 10,000 idle connections, and over a million calls"
+named_suite https-memory "the gateway's memory with 10,000 idle connections, and over a million calls"
 https_memory() {
     tests/install door-speed
     cargo build --release --workspace --locked --bins
     python3 -B tests/bench/https_memory.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx"
 }
 
-named_suite upload "an upload of 5 GiB through each listener: its digest, the memory of node and door, and its proof"
+named_suite upload "an upload of 5 GiB through the gateway and both doors: its digest, the memory of node and door, and its proof"
 upload() {
     duplex_script upload.py
 }
 
-named_suite idle-websockets "1,000 WebSockets through each listener stay open for ten minutes, and their memory"
+named_suite idle-websockets "1,000 WebSockets through the gateway and both doors stay open for ten minutes, and their memory"
 idle_websockets() {
     duplex_script idle_websockets.py ${seconds:+--seconds "$seconds"}
 }

@@ -22,7 +22,7 @@ shared_door() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
 }
 
-long_suite https "the tests of the shared door, with h2spec, gRPC and the applications, against the node's own listener"
+long_suite https "the tests of the shared door, with h2spec, gRPC and the applications, against the node's gateway"
 https() {
     tests/install nextest python javascript parity grpc h2spec apps
     cargo build --profile test --workspace --locked --bins --test all
@@ -66,7 +66,7 @@ web() {
     CMTP_WEB="$CARGO_TARGET_DIR/web-package" tests/interop/web/run 9>&-
 }
 
-long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the HTTPS listener and cmtp door"
+long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the gateway and cmtp door"
 mcp() {
     tests/install parity mcp
     cargo build --profile test --workspace --locked --bins --test all
@@ -80,7 +80,7 @@ apps() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --skip duplex_apps:: --ignored 9>&-
 }
 
-long_suite duplex "websockets, ws, Socket.IO, Chromium, etcdctl and grpcio, called directly and through the HTTPS listener, cmtp door and a shared door"
+long_suite duplex "websockets, ws, Socket.IO, Chromium, etcdctl and grpcio, called directly and through the gateway, cmtp door and a shared door"
 duplex() {
     tests/install duplex browser grpc
     cargo build --profile test --workspace --locked --bins --test all
@@ -93,7 +93,7 @@ duplex_limit() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- api::duplex::pieces:: --ignored 9>&-
 }
 
-long_suite grpc-go "grpc-go sends 5,000 short messages on each of 30 new connections, directly and through the HTTPS listener, cmtp door and a shared door"
+long_suite grpc-go "grpc-go sends 5,000 short messages on each of 30 new connections, directly and through the gateway, cmtp door and a shared door"
 grpc_go() {
     tests/install grpc-go
     cargo build --profile test --workspace --locked --bins --test all

@@ -23,8 +23,8 @@ config: ""
 # Unless there is a default.cedar, the chart adds one that permits the operator's commands and granted tokens.
 policies: {}
 
-# Whether callers who sign can reach the nodes through the HTTPS listener, as web pages and callers without UDP must.
-# Anyone who reaches that listener can then open a session, unless `session.open` is false. See docs/quic/tunnel.md.
+# Whether callers who sign can reach the nodes through the gateway, as web pages and callers without UDP must.
+# Anyone who reaches the gateway can then open a session, unless `session.open` is false. See docs/quic/tunnel.md.
 tunnel: false
 
 # Names of existing Secrets. Every pod mounts each at /run/secrets/NAME.
@@ -84,7 +84,7 @@ startupProbe: {}
 
 # Two Services, because many load balancers can't mix TCP and UDP. Each also takes `port` and `nodePort`.
 service:
-  # For the HTTPS listener of a single node or a fleet.
+  # For the gateway of a single node or a fleet.
   https:
     type: ClusterIP
     labels: {}
@@ -99,7 +99,7 @@ service:
     annotations: {}
     spec: {}
 
-# For the HTTPS listener of a single node or a fleet.
+# For the gateway of a single node or a fleet.
 ingress:
   enabled: false
   className: ""

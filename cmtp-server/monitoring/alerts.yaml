@@ -107,7 +107,7 @@ groups:
           summary: The shared door {{ $labels.instance }} is not responding
           description: The door is not running, or not at the scraped address. Check its log.
 
-      # A node's HTTPS listener and a shared door export the metrics of the next six rules.
+      # A node's gateway and a shared door export the metrics of the next six rules.
       # A cluster's followers are never ready, and neither is a node that waits for its fleet.
       - alert: CmtpdHttpsNotReady
         expr: cmtp_door_ready == 0 unless cmtpd_cluster_is_leader == 0 unless (cmtpd_healthy == 0 and cmtpd_archive_lag)

@@ -994,7 +994,7 @@ pub mod limits {
     ///
     /// Unit: streams.
     pub const DOOR_STREAMS: u64 = 4_096;
-    /// Maximum size of the denied requests of one user of the HTTPS listener or a shared door that a node journals in an hour.
+    /// Maximum size of the denied requests of one user of the node's gateway or a shared door that a node journals in an hour.
     ///
     /// Unit: bytes.
     pub const DOOR_DENIALS_MAX: u64 = 262_144;
@@ -1422,7 +1422,7 @@ pub mod binding {
     pub const OUTCOME_HEADER: &str = "cmtp-outcome";
     /// Source of the user of an inner call, whose name is that of the parent's API.
     pub const SERVICE_SOURCE: &str = "service";
-    /// Path at which an HTTPS listener accepts tunnels.
+    /// Path at which a node's gateway accepts tunnels.
     pub const TUNNEL_PATH: &str = "/.cmtp/quic";
     /// Subprotocol of a tunnel's WebSocket (RFC 6455 section 1.9).
     pub const TUNNEL_SUBPROTOCOL: &str = "cmtp-quic.0";

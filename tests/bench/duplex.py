@@ -1,6 +1,6 @@
-"""Compares WebSocket round trips and large uploads through the HTTPS listener and `cmtp door` with those through Caddy.
+"""Compares WebSocket round trips and large uploads through the gateway and `cmtp door` with those through Caddy.
 
-A Python client calls a Node.js service over HTTP/1.1. Caddy and the HTTPS listener terminate TLS. The door accepts
+A Python client calls a Node.js service over HTTP/1.1. Caddy and the gateway terminate TLS. The door accepts
 plain HTTP, and uses QUIC to the node. Round trips have 64 bytes, and are 50 ms apart or back to back.
 The direct rows show the limit that the client and the service set.
 """

@@ -1,4 +1,4 @@
-"""Compares the node's HTTPS listener with nginx, Caddy and Traefik, each with TLS in front of the same service.
+"""Compares the node's gateway with nginx, Caddy and Traefik, each with TLS in front of the same service.
 
 The others write an access log. The node writes its journal in mode wal, from which it serves the proofs.
 """

@@ -1,4 +1,4 @@
-"""Measures the memory of the node's HTTPS listener: with 10,000 idle connections, and over a million calls.
+"""Measures the memory of the node's gateway: with 10,000 idle connections, and over a million calls.
 
 Each idle connection has made one call. Half of the million calls are writes.
 """

@@ -1,4 +1,4 @@
-"""Compares calls that ask the HTTPS listener for their proof with plain ones: their rate, and the bytes of a response.
+"""Compares calls that ask the gateway for their proof with plain ones: their rate, and the bytes of a response.
 
 h2load neither verifies nor stores a proof, so its calls show the node's share. `cmtp door` does both.
 """

@@ -101,7 +101,7 @@ class Stage:
         (self.data / "policies/all.cedar").write_text("permit (principal, action, resource);")
         process = servers.start("node", address, servers.cmtpd, "serve", "--config", config)
         key = run(servers.cmtpd, "api-key", "add", "bench", "--data", self.data).strip()
-        return wait_until_ready(Listener("HTTPS listener", address, process, self.tls, key), self.setup.ready_status)
+        return wait_until_ready(Listener("gateway", address, process, self.tls, key), self.setup.ready_status)
 
     def start_own_door(self) -> Listener:
         address = free_address()

@@ -1,4 +1,4 @@
-"""Compares calls with and without timestamps, through a node's HTTPS listener and through `cmtp door`.
+"""Compares calls with and without timestamps, through a node's gateway and through `cmtp door`.
 
 The authority is `openssl ts`. The node stamps every second, and its ratios are medians of 10 paired rounds. A door
 stamps large batches at the lowest priority, so a saturated door does only a part of that work during the run. Stamping

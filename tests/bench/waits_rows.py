@@ -1,7 +1,7 @@
 """The features that waits.py times, as shell commands.
 
 $N is the size of the input. $OLD names a file, key or channel that the feature's setup fills, and $NEW is an unused
-name. $UPSTREAM is the API itself over TLS, and $WEB and $SHOP are APIs at the node's HTTPS listener.
+name. $UPSTREAM is the API itself over TLS, and $WEB and $SHOP are APIs at the node's gateway.
 """
 
 from collections.abc import Callable, Mapping

@@ -96,7 +96,7 @@ pub enum BadProof {
     #[error("the request's body or the response was changed: {0}")]
     Invalid(#[from] Invalid),
     /// The node's listener has not recorded the request.
-    #[error("the request did not reach the node through its HTTPS listener")]
+    #[error("the request did not reach the node through its gateway")]
     NotInNode,
     /// The receipt does not say that the entry is durable.
     #[error("the node has not journalled the call")]

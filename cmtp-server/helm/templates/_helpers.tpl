@@ -57,7 +57,7 @@ annotations: {{ toJson . }}
 {{- $text }}
 {{- end }}
 
-{{/* The port of the HTTPS listener, or nothing if it is off. */}}
+{{/* The port of the gateway, or nothing if it is off. */}}
 {{- define "cmtpd.httpsPort" -}}
 {{- $config := include "cmtpd.config" . | fromToml }}
 {{- if hasKey $config "https" }}

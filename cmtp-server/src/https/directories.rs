@@ -113,5 +113,6 @@ const FILE: &str = "api-keys.cedar";
 const COMMENT: &str = "// The API keys in an API's default group may call all of that API.\n";
 /// The file for an API with the console's name. The node serves no console while it exists.
 const NAMESAKE_FILE: &str = "api-keys-console.cedar";
-const CONSOLE_COMMENT: &str = "// The API keys in the default group may see all calls to the HTTP APIs of the HTTPS listener.\n";
+const CONSOLE_COMMENT: &str =
+    "// The API keys in the default group may see all calls to the HTTP APIs of the gateway.\n";
 const CONSOLE_FILE: &str = "console-keys.cedar";

@@ -90,7 +90,7 @@ impl Hosts {
         let (config, policies) = (&current.live.config, current.node.pipeline().iam.policies.get());
         let mut all = Vec::new();
         if !config.has_public_api() && !has_tunnel(config) {
-            all.push("the HTTPS listener serves no API; add `public` to a route".to_owned());
+            all.push("the gateway serves no API; add `public` to a route".to_owned());
         }
         // No key has this name, so only a permit for every principal applies to it.
         let stranger = User::new(DoorUser::of(DoorUser::API_KEY, "*")).ok();
@@ -102,7 +102,10 @@ impl Hosts {
                 .is_some_and(|(user, root)| policies.decide_user(user, &root).is_allowed)
         };
         all.extend(config.public_apis().filter(is_open).map(|api| {
-            format!("a policy permits every principal the API {}, and so every user of the HTTPS listener", api.name)
+            format!(
+                "a policy permits every principal the API {}, and so every user of the gateway",
+                api.name
+            )
         }));
         all
     }
@@ -318,7 +321,7 @@ impl Sites for Hosts {
             |api: &&ApiSettings| !current.session.is_enrolled(current.node.pipeline(), &api.name);
         let missing = || current.live.config.public_apis().find(is_missing);
         let missing = || {
-            missing().map(|api| format!("the listener's policy for {} is not in force", api.name))
+            missing().map(|api| format!("the gateway's policy for {} is not in force", api.name))
         };
         current.node.monitor().trouble().or_else(missing)
     }

@@ -37,8 +37,8 @@ fn a_tunnel_needs_a_listener_with_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cmtpd.toml");
     for (config, flags, error) in [
-        ("", "--tunnel", "--tunnel needs the HTTPS listener; add --https HOST"),
-        (PLAIN, "--tunnel --https off", "--tunnel needs the HTTPS listener; remove --https off"),
+        ("", "--tunnel", "--tunnel needs the gateway; add --https HOST"),
+        (PLAIN, "--tunnel --https off", "--tunnel needs the gateway; remove --https off"),
         ("", "--https localhost", "add --api NAME=URL, or --tunnel"),
         ("", "--tunnel --https node.example", "node.example needs a certificate"),
         ("[https]\ntunnel = true", "", "tunnel needs a certificate"),

@@ -210,8 +210,7 @@ const fn status_hint(status: u16) -> &'static str {
     }
 }
 
-const CHECK_LISTENER: &str =
-    "check that the node runs with --tunnel, and has its HTTPS listener there";
+const CHECK_LISTENER: &str = "check that the node runs with --tunnel, and has its gateway there";
 /// A member is silent for its first seconds without a leader, and only then rejects connections.
 const CHECK_NODE: &str = "check that the node is running, that firewalls allow UDP to that port, and that \
                           the network's MTU is at least 1280; a cluster also needs a leader, and so a \

@@ -23,7 +23,7 @@ class Caller:
     caller: str
     """The caller's DID, or else the same as `user`."""
     user: str | None
-    """The user of the HTTPS listener or of a shared door, such as `api_key/dashboard`."""
+    """The user of the gateway or of a shared door, such as `api_key/dashboard`."""
     peer: str | None
     """The DID of the node that forwarded the call."""
     target: str

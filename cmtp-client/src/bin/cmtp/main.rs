@@ -167,7 +167,7 @@ Environment:
   CMTP_BUS             NATS server for `cmtp services` and `cmtp jetstream`, like --bus
   CMTP_EVENT           Number of the current event; `cmtp sub --run` sets it for its command
   CMTPD_DATA           Data directory that `cmtp audit` reads if the command names none
-  CMTP_TRANSPORT       udp, or tcp for a tunnel through the node's HTTPS listener [default: UDP, and
+  CMTP_TRANSPORT       udp, or tcp for a tunnel through the node's gateway [default: UDP, and
                        a tunnel if that gets no reply]
   HTTPS_PROXY          HTTP proxy for tunnels and https:// URLs, except those to this machine
   NO_PROXY             Domains, addresses and networks to reach without that proxy, separated by commas

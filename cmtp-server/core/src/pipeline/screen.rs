@@ -228,7 +228,7 @@ fn exposed_to_peer(live: &LiveConfig, admission: &Admission, origin: &Layer) -> 
 /// The policies need not admit it as a door.
 fn exposed_to_door(live: &LiveConfig, origin: &Layer) -> Option<Refusal> {
     let detail = "the node withholds the content of calls to this path, but a shared door would store it; \
-                  call the node's own HTTPS listener";
+                  call the node's own gateway";
     (withhold::names_user(origin) && withhold::of_request(live, origin, false).is_any())
         .then(|| Refusal::bad_request(detail))
 }
@@ -242,7 +242,7 @@ fn plain_mcp_call(route: &Route, origin: &Layer) -> Option<Refusal> {
         Some(method) => matches!(method, "POST" | "DELETE"),
         None => is_write(),
     };
-    let detail = "each call to this MCP endpoint has a path of its own; send it through the HTTPS listener or a door";
+    let detail = "each call to this MCP endpoint has a path of its own; send it through the gateway or a door";
     (is_call && origin.literal(binding::HTTP_PATH) == Some(endpoint.as_str()))
         .then(|| Refusal::bad_request(detail))
 }

@@ -67,7 +67,7 @@ pub(crate) struct Demo {
 impl Demo {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let runtime = tokio::runtime::Runtime::new()?;
-        // A build without policies has no HTTPS listener, but can show all other steps.
+        // A build without policies has no gateway, but can show all other steps.
         let lacks_https = !cmtp_policy::IS_BUILT_IN && !self.console;
         if self.cluster {
             runtime.block_on(cluster::demo())

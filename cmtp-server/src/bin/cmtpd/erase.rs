@@ -73,7 +73,7 @@ use crate::terminal::{confirm, note, print_line};
 /// the rest and exits 1. It names the caller and the command that ends the call. End the call, and then
 /// repeat the erasure.
 ///
-/// --user erases the calls of one user of the HTTPS listener or of a shared door. It ends their open
+/// --user erases the calls of one user of the gateway or of a shared door. It ends their open
 /// streams and duplex calls, but does not remove their API key or erase the access log. For a door's
 /// own files, also run `cmtpd door erase`. A removed user's name in `cmtpd member list` is erased
 /// too, and the user stays blocked. With further filters, it erases only the calls that match them.

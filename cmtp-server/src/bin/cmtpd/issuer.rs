@@ -126,7 +126,7 @@ impl Check {
             None => check_discovery(settings, &issuer),
             Some(Ok(_)) => match no_user {
                 Some(cause) if config.https.is_some() => {
-                    bail!("a login accepts the token, but the HTTPS listener rejects it: {cause}")
+                    bail!("a login accepts the token, but the gateway rejects it: {cause}")
                 }
                 Some(cause) => {
                     note(format_args!("warning: only a login accepts the token: {cause}"));

@@ -1,4 +1,4 @@
-//! The TCP port of a shared door or of the HTTPS listener.
+//! The TCP port of a shared door or of the gateway.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -16,7 +16,7 @@ fn policies_that_would_not_do_what_they_say_are_reported() {
     fs::write(policies.join("cmtpd-https.cedar"), forbid).unwrap();
     until("the name is rejected", || public.log().contains("reserves this name").then_some(()));
     let checked = public.scene.node.cmtpd(&["policy", "check"]);
-    assert!(checked.err().contains("forbids the HTTPS listener of shop"), "{}", checked.err());
+    assert!(checked.err().contains("forbids the gateway of shop"), "{}", checked.err());
 }
 
 #[test]

@@ -34,7 +34,7 @@ use crate::{header, http, inclusion};
 
 /// Call a target, verify the response and print its body.
 ///
-/// With an https:// URL, the command calls the API behind a node's HTTPS listener. It needs no
+/// With an https:// URL, the command calls the API behind a node's gateway. It needs no
 /// identity, and pins the node at the first use of its domain:
 ///
 ///   cmtp call https://api.example.com/v1/orders/7 --token @key --save order.cmtp

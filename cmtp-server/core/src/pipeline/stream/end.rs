@@ -151,7 +151,7 @@ fn last_segment(response: &mut ResponseBuilder<'_>, trailers: Trailers) -> Resul
     Ok(layer)
 }
 
-const LISTENER_REPLACED: &str = "the node has replaced or revoked the key of its HTTPS listener";
+const LISTENER_REPLACED: &str = "the node has replaced or revoked the key of its gateway";
 /// Time within which the journal seals with keys that the node has announced.
 const NEW_KEYS_TIMEOUT: Duration = Duration::from_secs(2);
 const NEW_KEYS_INTERVAL: Duration = Duration::from_millis(50);

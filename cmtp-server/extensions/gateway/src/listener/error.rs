@@ -11,7 +11,7 @@ use cmtp_base::pem::CertificateError;
 pub enum HttpsError {
     /// No user could be judged.
     #[error(
-        "the HTTPS listener needs policies to decide on its users, and this build has none; build with the feature cedar"
+        "the gateway needs policies to decide on its users, and this build has none; build with the feature cedar"
     )]
     NoPolicies,
     /// A cluster member has no certificate.

@@ -175,7 +175,7 @@ impl Frontend {
 
     /// Returns the reason that no call can succeed, if there is one.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let stopping = self.leaving.is_cancelled().then(|| "the listener is stopping".to_owned());
+        let stopping = self.leaving.is_cancelled().then(|| "the gateway is stopping".to_owned());
         stopping.or_else(|| self.sites.trouble()).or_else(|| self.own_trouble())
     }
 

@@ -144,7 +144,7 @@ impl Tls {
 
     fn held_back(&self, error: &str) -> String {
         match self.certificates.all().is_empty() {
-            true => format!("the listener has no certificate, and rejects all calls: {error}"),
+            true => format!("the gateway has no certificate, and rejects all calls: {error}"),
             false => format!("the previous certificate stays in use: {error}"),
         }
     }

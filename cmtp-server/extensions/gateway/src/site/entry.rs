@@ -107,4 +107,4 @@ impl SiteEntry {
     }
 }
 
-const STOPPING: &str = "the listener is stopping; the request was not sent";
+const STOPPING: &str = "the gateway is stopping; the request was not sent";

@@ -1,4 +1,4 @@
-//! The demo's node with an HTTPS listener, and a call to it with an API key.
+//! The demo's node with a gateway, and a call to it with an API key.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,7 +26,7 @@ use crate::peer::policies::write_readable;
 /// A node in this process that serves one API over QUIC and HTTPS, and its console, on free loopback ports.
 pub(super) struct HttpsNode {
     pub(super) running: RunningNode,
-    /// The address of the HTTPS listener.
+    /// The address of the gateway.
     pub(super) address: SocketAddr,
     api: ApiName,
     policies: PathBuf,

@@ -37,7 +37,7 @@ pub(super) async fn demo(opens_console: bool) -> anyhow::Result<()> {
             show(node, opens_console).await
         }
         Err(reason) => {
-            // The HTTPS listener serves only APIs, so a built-in service could not show the last step.
+            // The gateway serves only APIs, so a built-in service could not show the last step.
             let router = Router::new().route(PATH, post(async |_order: String| RESPONSE));
             let service = HttpServer::start(router).await?;
             let to = format!("http://{}", service.address);

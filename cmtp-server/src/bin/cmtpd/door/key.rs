@@ -44,7 +44,7 @@ enum Command {
     /// the API's name. That is a key's default group.
     ///
     /// A key for the console needs --group. The group `console` sees the calls to all HTTP APIs of the
-    /// HTTPS listener, and any other group sees only what a policy permits.
+    /// gateway, and any other group sees only what a policy permits.
     ///
     ///   cmtpd api-key add billing --for orders
     ///   cmtpd api-key add dashboard --for orders --group readers

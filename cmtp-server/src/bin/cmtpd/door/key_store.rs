@@ -14,7 +14,7 @@ use crate::data::Data;
 use crate::door::state::{State, StateArgs};
 use crate::terminal::note;
 
-/// The flags that select the keys of a door, or of the node's HTTPS listener.
+/// The flags that select the keys of a door, or of the node's gateway.
 #[derive(Args)]
 pub(super) struct KeyStoreArgs {
     #[command(flatten)]
@@ -171,7 +171,7 @@ impl KeyStoreArgs {
             },
             Ok(path) => {
                 let mut apis = ApiKeyFile::apis_in_node(path);
-                // Beside a door, only --for means a console that has no HTTPS listener.
+                // Beside a door, only --for means a console that has no gateway.
                 if has_door && self.state.api.is_none() {
                     apis.retain(|api| !ApiKeyFile::in_node(path, api).is_local());
                 }
@@ -204,7 +204,7 @@ impl KeyStoreArgs {
 }
 
 impl KeyStore {
-    /// Returns the keys of the HTTPS listener of the node in `data`.
+    /// Returns the keys of the gateway of the node in `data`.
     pub(crate) fn of_node(data: PathBuf, api: ApiName) -> Self {
         let place = match cluster::is_member(&data) {
             true => Place::Cluster(data.clone()),

@@ -7,7 +7,7 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Fqmn, PublicKey};
 
 /// Returns a warning for each `forbid` that matches a door but spares some user. The node evaluates
-/// the door first, so that user would be rejected too. `public` has the APIs of the HTTPS listener,
+/// the door first, so that user would be rejected too. `public` has the APIs of the gateway,
 /// which is a door without a file.
 pub(super) fn door_warnings(policies: &Policies, public: &[ApiName]) -> BTreeSet<String> {
     let member_of = |group: &str| {
@@ -56,7 +56,7 @@ fn targets(policies: &Policies, api: &ApiName) -> Vec<Fqmn> {
 fn warning(id: &str, api: &ApiName, door: Option<PublicKey>) -> String {
     let Some(door) = door else {
         return format!(
-            "policy {id} also forbids the HTTPS listener of {api}, and so all of its users; add this \
+            "policy {id} also forbids the gateway of {api}, and so all of its users; add this \
              to the policy: when {{ principal.hasTag(\"door-user\") }}"
         );
     };

@@ -30,8 +30,8 @@ use crate::terminal::note;
 /// Show whether a request is allowed, and by which policies.
 ///
 /// This does not check a token's scope. The node rejects a request outside the scope before it
-/// evaluates policies. If the node is running, a member's groups are included. A key of the HTTPS
-/// listener has its own groups, unless you pass --group.
+/// evaluates policies. If the node is running, a member's groups are included. A key of the
+/// gateway has its own groups, unless you pass --group.
 ///
 ///   cmtpd policy explain --as ada --target 0xSW:docs:1
 ///   cmtpd policy explain --user api_key/billing --target orders/v1/orders --write
@@ -52,7 +52,7 @@ pub(super) struct Explain {
     /// DID of the caller, or a member's name.
     #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse, required_unless_present = "user")]
     principal: Option<Who>,
-    /// User of the HTTPS listener or a shared door, such as corp/ada, api_key/billing or anonymous.
+    /// User of the gateway or a shared door, such as corp/ada, api_key/billing or anonymous.
     #[arg(long, value_name = "ID", value_parser = cmtp_client::text::user, conflicts_with_all = ["principal", "granted"])]
     user: Option<String>,
     /// Peer that forwards the request. --group and --attribute are then what that peer attests.
@@ -128,7 +128,7 @@ impl Explain {
         )
     }
 
-    /// Explains the decision on a user of the HTTPS listener or of a door.
+    /// Explains the decision on a user of the gateway or of a door.
     fn explain_user(
         &self,
         mut user: DoorUser,
@@ -160,7 +160,7 @@ impl Explain {
         {
             user.groups = key.groups;
             let groups = Vec::from_iter(user.groups.iter().map(String::as_str)).join(", ");
-            note(format_args!("the HTTPS listener's key {} is in {groups}", user.id));
+            note(format_args!("the gateway's key {} is in {groups}", user.id));
         }
         let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
         let needs_tab = is_look && !self.is_general_tab(target);
@@ -247,7 +247,7 @@ impl Explain {
         Ok(Some(Https::with_own_permits(&node.config, policies)?))
     }
 
-    /// Returns the user `id`, if the HTTPS listener has that API key for the target's API.
+    /// Returns the user `id`, if the gateway has that API key for the target's API.
     fn key_of(&self, id: &str, target: &Fqmn, is_look: bool) -> Option<DoorUser> {
         let is_key = id.split('/').next() == Some(DoorUser::API_KEY);
         // Customers use their API's key for console/API/my.

@@ -1,4 +1,4 @@
-//! The HTTPS listener and the console of `cmtpd serve`: their flags, their start and their stop.
+//! The gateway and the console of `cmtpd serve`: their flags, their start and their stop.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::terminal::note;
 use crate::{error_chain, owner};
 
-/// The flags that turn the listener on or off, and choose its certificate.
+/// The flags that turn the gateway on or off, and choose its certificate.
 #[derive(Args)]
 pub(super) struct HttpsFlags {
     /// Serve the API over HTTPS under this host name, such as api.example.com or localhost:8443.
@@ -31,15 +31,15 @@ pub(super) struct HttpsFlags {
     /// api-key add`. The value `off` overrides `[https]` and `console` in the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
-    /// Accept signed calls through a WebSocket on the HTTPS listener, for networks without UDP and for web pages.
+    /// Accept signed calls through a WebSocket on the gateway, for networks without UDP and for web pages.
     ///
-    /// Everyone who reaches the listener can then log in and use the permits of your policies, as on the UDP
+    /// Everyone who reaches the gateway can then log in and use the permits of your policies, as on the UDP
     /// port. With this flag, --https needs no API. It is the same as `tunnel = true` under `[https]`.
     #[arg(long)]
     tunnel: bool,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
     ///
-    /// This accepts the certificate authority's terms. It must reach the listener on port 443.
+    /// This accepts the certificate authority's terms. It must reach the gateway on port 443.
     #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = HttpsSettings::LETS_ENCRYPT)]
     acme: Option<String>,
     /// PEM file with the certificate for --https and its intermediates. Reloaded when it changes.
@@ -54,7 +54,7 @@ pub(super) struct HttpsFlags {
     /// Serve the console, a page for finding calls and their proofs [default: 127.0.0.1:9435]
     ///
     /// On a loopback address, open it with `cmtpd console`. With a host name of its own, such as
-    /// console.example.com, the HTTPS listener serves it to staff and customers.
+    /// console.example.com, the gateway serves it to staff and customers.
     #[arg(long, value_name = "HOST|ADDRESS", num_args = 0..=1, default_missing_value = ConsoleSettings::DEFAULT)]
     console: Option<ConsoleSettings>,
 }
@@ -82,7 +82,7 @@ pub(super) struct Serving {
 }
 
 impl HttpsFlags {
-    /// Returns whether the node has an HTTPS listener, or a console on a loopback address.
+    /// Returns whether the node has a gateway, or a console on a loopback address.
     pub(super) fn has_gateway(&self, config: &Config) -> bool {
         let is_off = matches!(self.https[..], [Public::Off]) && self.console.is_none();
         config.https.is_some() || config.console_address().is_some() && !is_off
@@ -122,7 +122,7 @@ impl HttpsFlags {
         let has_console_host = self.console.as_ref().is_some_and(|it| it.host().is_some());
         if self.tunnel {
             let has_listener = config.https.is_some() || !self.https.is_empty();
-            ensure!(has_listener, "--tunnel needs the HTTPS listener; add --https HOST");
+            ensure!(has_listener, "--tunnel needs the gateway; add --https HOST");
             config.https.get_or_insert_default().tunnel = true;
         }
         let mut ports = Vec::new();
@@ -130,7 +130,7 @@ impl HttpsFlags {
             let Public::Host { api, host, port } = public else {
                 ensure!(self.https.len() == 1, "--https off can't be combined with a host name");
                 ensure!(!has_console_host, "{CONSOLE_HOST}; remove --https off");
-                ensure!(!self.tunnel, "--tunnel needs the HTTPS listener; remove --https off");
+                ensure!(!self.tunnel, "--tunnel needs the gateway; remove --https off");
                 config.https = None;
                 return Ok(());
             };
@@ -226,7 +226,7 @@ impl Serving {
     /// Tells the operator how to call.
     fn announce(https: &Https, port: &TcpListener, config: &Config) -> anyhow::Result<()> {
         let address = port.local_addr().context("the HTTPS port")?;
-        tracing::info!(%address, "the HTTPS listener is up");
+        tracing::info!(%address, "the gateway is up");
         for (api, url) in https.urls(config, address.port()) {
             note(format_args!("serving {api} on {url}"));
             let Ok(api) = api.parse() else { continue };
@@ -258,11 +258,11 @@ impl Serving {
     /// Waits until the listener has stopped, and its requests have finished.
     pub(super) async fn finish(self) {
         if let Ok(Err(error)) = self.task.await {
-            tracing::error!(%error, "the HTTPS listener failed");
+            tracing::error!(%error, "the gateway failed");
         }
     }
 }
 
-const CONSOLE_HOST: &str = "a console with a host name needs the HTTPS listener";
+const CONSOLE_HOST: &str = "a console with a host name needs the gateway";
 const EXPECTED: &str =
     "expected a host name and an optional port, such as api.example.com or localhost:8443";

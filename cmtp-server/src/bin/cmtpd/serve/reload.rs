@@ -58,7 +58,7 @@ pub(super) async fn apply(options: &Serve, started: &Config, node: &Node) -> Rep
     report
 }
 
-/// Sends `report`, with the result of the HTTPS listener and the node's other warnings.
+/// Sends `report`, with the result of the gateway and the node's other warnings.
 pub(super) async fn respond(
     request: Request,
     mut report: Report,
@@ -69,7 +69,7 @@ pub(super) async fn respond(
     if let Some(https) = https {
         match timeout(LISTENER_TIMEOUT, spawn_blocking(move || https.reload())).await {
             Ok(Ok(Some(state))) => listener = Some(state),
-            _ => report.errors.push("the HTTPS listener has not reloaded yet".to_owned()),
+            _ => report.errors.push("the gateway has not reloaded yet".to_owned()),
         }
     }
     // The warning about an invalid file has the same cause as the error, after another start.

@@ -33,7 +33,7 @@ impl Runtimes {
         main
     }
 
-    /// Returns the runtime for the connections of the HTTPS listener and the console.
+    /// Returns the runtime for the connections of the gateway and the console.
     pub(super) fn gateway(&self) -> &Handle {
         match self {
             Self::WithConsole { console, .. } => console.handle(),

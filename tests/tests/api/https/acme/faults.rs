@@ -231,7 +231,7 @@ fn a_failed_challenge_names_its_fix_and_leads_to_a_new_order() {
     orders.start(&["shop.test"], &orders.acme());
     for number in [1, 2] {
         let line = orders.failure(number);
-        assert!(line.contains("must lead to this listener"), "{line}");
+        assert!(line.contains("must lead to this gateway"), "{line}");
     }
     assert!(orders.count("requests", "/order-plz") >= 2);
 }
@@ -248,7 +248,7 @@ fn a_challenge_that_fails_before_the_authority_responds_names_its_fix() {
     );
     orders.start(&["shop.test"], &orders.acme());
     let line = orders.failure(1);
-    assert!(line.contains("must lead to this listener"), "{line}");
+    assert!(line.contains("must lead to this gateway"), "{line}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn a_separate_shared_door_cannot_call_a_listed_path() {
     for path in ["/Login/", "/v1/cards", "/statements/7"] {
         let response = shared.call(&format!("POST {path}?n={CARD}")).body(CARD).to(&shared.door);
         assert_eq!(response.status(), 400, "{response}");
-        assert!(response.text().contains("own HTTPS listener"), "{response}");
+        assert!(response.text().contains("own gateway"), "{response}");
     }
     duplex.api.assert_unused();
     let mut client = shared.send(&shared.call("GET /orders"));

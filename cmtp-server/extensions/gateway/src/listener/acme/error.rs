@@ -21,7 +21,7 @@ pub(crate) enum AcmeError {
     Account { problem: Problem, file: PathBuf },
     #[error("the authority does not offer TLS-ALPN-01")]
     NoChallenge,
-    #[error("{0}; the name must lead to this listener on port 443, with no TLS proxy in between")]
+    #[error("{0}; the name must lead to this gateway on port 443, with no TLS proxy in between")]
     Validation(String),
     #[error("the authority has not issued the certificate: {0}")]
     NotIssued(String),
