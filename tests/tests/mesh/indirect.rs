@@ -3,10 +3,10 @@
 use std::fs;
 
 use cmtp_codec::Field;
-use cmtp_spec::{Status, Step};
+use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_tests::OutputExt;
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::mesh::{Counter, Mesh};
+use cmtp_tests::mesh::{Counter, Mesh, shape};
 
 use crate::restore::post;
 
@@ -45,10 +45,6 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     assert_eq!(dotted.status(), Status::BAD_REQUEST);
     let other = with("0xSW:0x001", "verb", "batch").body(r#"[{"key": "Limit", "value": "1"}]"#);
     assert!(mesh.send(other).await.is_success());
-    // [EVT-10] The shop has authorized only the parent of the listed keys.
-    let list = with("0xS:0x001", "verb", "list").field(Field::new("include", "values").unwrap());
-    let list = String::from_utf8(mesh.send(list).await.body().unwrap().to_vec()).unwrap();
-    assert!(list.contains("Limit") && !list.contains("\"data\""), "{list}");
     let explain =
         ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target("0xS:orders:ADMIN")];
     mesh.shop.cmtpd(&explain).exited(1);
@@ -58,6 +54,67 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     mesh.ada
         .cmtp(["audit", "verify", data, "--pin", &mesh.shop.did, "--policies", "journal"])
         .succeeded();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_or_a_feed_needs_every_target_below_its_own() {
+    // [MSH-30]
+    let mesh = Mesh::start().await;
+    for key in ["0xSW:0x001:a:hidden", "0xSW:0x001:b:open"] {
+        assert!(mesh.send(mesh.request(key).body("value")).await.is_success());
+    }
+    let mut feed = mesh.channel.open(mesh.request("0xE:0xS:0x001")).await.unwrap().keeping();
+    feed.wait_for_head().await.unwrap();
+    let policies = r#"
+        forbid (principal, action, resource == Fqmn::"BANK:0xA:code:info:hidden");
+        forbid (principal, action, resource == Fqmn::"BANK:0xS:0x001:a:hidden");
+        forbid (principal == Persona::"ADA", action, resource in Fqmn::"BANK:0xS:0x001:b:ada");
+        forbid (principal, action == Action::"write", resource in Fqmn::"BANK:0xS:0x001:b:open");
+        permit (principal, action, resource) unless { resource in Fqmn::"BANK:0xS:0x002:hidden" };
+    "#;
+    let bank = mesh.target("0xS:echo").replace(":0xS:echo", "");
+    let policies = policies.replace("ADA", &mesh.ada.did).replace("BANK", &bank);
+    fs::remove_file(mesh.shop.data().join("policies/default.cedar")).unwrap();
+    fs::write(mesh.shop.data().join("policies/all.cedar"), policies).unwrap();
+    mesh.until_status("0xS:0x001:a:hidden", Status::FORBIDDEN).await;
+    // [POL-12] The feed that was already running ends.
+    while feed.next().await.unwrap().is_some() {}
+    assert!(feed.finish().await.unwrap().into_answer().unwrap().is_cut());
+
+    let list = |inner: &str| {
+        let request = mesh.request(inner).field(Field::new("verb", "list").unwrap());
+        request.field(Field::new("include", "values").unwrap())
+    };
+    for request in [
+        list("0xS:0x001"),
+        list("0xS:0x001:a"),
+        list("0xS:0x002"),
+        mesh.request("0xE:0xS:0x001"),
+        mesh.request("0xE:0xS:0x001:a"),
+        mesh.request("0xE:0xS:0x002"),
+        mesh.request("0xA:code:list"),
+        mesh.request("0xA:code:list:a"),
+    ] {
+        let answer = mesh.send(request).await;
+        assert_eq!(shape(&answer), "origin admit forward:403");
+        let forward = answer.replay().message.links[2].layer().unwrap();
+        let detail = forward.text(FieldIndex::DETAIL).unwrap();
+        assert!(detail.contains("to read all of") && !detail.contains("hidden"), "{detail}");
+    }
+    // [EVT-10] A forbid for another caller, action or key does not matter.
+    let rows = mesh.send(list("0xS:0x001:b")).await.body().unwrap().to_vec();
+    assert!(String::from_utf8(rows).unwrap().contains(r#""data":"value""#));
+    for (feed, code) in [("0xE:0xS:0x001:b", 1), ("0xE:0xS:0x001:c", 0)] {
+        let explain = ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target(feed)];
+        mesh.shop.cmtpd(&explain).exited(code);
+    }
+    // The scope must cover the keys too.
+    let url = mesh.shop.url("@bank/0x001:c");
+    for (below, code) in [("0xS:0x001:c:*", 1), ("0xS:0x001:c:**", 0)] {
+        let scope = ["--read", &mesh.target("0xS:0x001:c"), "--read", &mesh.target(below)];
+        let token = mesh.shop.grant(&mesh.ada.did, &scope);
+        mesh.ada.cmtp(["list", &url, "--token", &token]).exited(code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cmtp_codec::http::{ApiName, ApiPath, PathError};
 use cmtp_codec::input::is_websocket;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Fqmn, Layer, PolicyName, batch};
+use cmtp_codec::{Fqmn, Layer, Pattern, PolicyName, batch};
 use cmtp_spec::{Opcode, binding};
 
 use crate::Policies;
@@ -22,6 +22,8 @@ pub struct Readings {
     pub required: Vec<Fqmn>,
     /// Targets that no `forbid`, and no exception of a `permit`, may match.
     pub folded: Vec<Fqmn>,
+    /// The targets that a peer's response may reveal. The caller must be permitted to read them all.
+    pub revealed: Option<Pattern>,
     /// The number of targets at the start of `folded` that have the case of the request.
     unfolded: usize,
     /// Whether the targets are paths, whose case a server may ignore.
@@ -35,7 +37,7 @@ impl Readings {
         let mut required = path.readings(api, target.is_write());
         required.retain(|reading| reading.target() != target.target());
         let folded = path.folded_readings(api, target.is_write());
-        Self { required, folded, unfolded: 0, is_path: true, opacity: path.opacity() }
+        Self { required, folded, is_path: true, opacity: path.opacity(), ..Self::default() }
     }
 
     /// Like [`Self::of`], for a request whose target is that of its path.
@@ -44,7 +46,7 @@ impl Readings {
             return Self::of(target, api, path);
         }
         let folded = path.folded_readings(api, target.is_write());
-        Self { required: Vec::new(), folded, unfolded: 0, is_path: true, opacity: None }
+        Self { folded, is_path: true, ..Self::default() }
     }
 
     /// Returns the reason that the path may mean any target, if it is opaque (`[DOR-40]`).
@@ -100,6 +102,7 @@ impl Readings {
         let unfolded = Vec::from_iter(paths.required.into_iter().filter_map(outer));
         Self {
             required: keys.chain(followed).chain(methods).filter_map(outer).collect(),
+            revealed: revealed(target, origin),
             unfolded: unfolded.len(),
             folded: unfolded
                 .into_iter()
@@ -261,6 +264,21 @@ impl Decision {
     pub const fn is_forbidden(&self) -> bool {
         !self.is_allowed && !self.policies.is_empty()
     }
+}
+
+/// [MSH-30] Returns the targets from which the peer selects the rows of a list or the changes of a feed.
+fn revealed(target: &ForwardedTarget, origin: Option<&Layer>) -> Option<Pattern> {
+    let inner = target.inner.target();
+    let parent = match target.inner.opcode() {
+        Opcode::S if origin?.literal("verb") == Some("list") => inner,
+        Opcode::E => inner.strip_prefix("0xE:").filter(|it| it.starts_with("0xS:"))?,
+        Opcode::A if inner.split(':').skip(1).take(2).eq(["code", "list"]) => "0xA:code:info",
+        _ => return None,
+    };
+    let peer = target.peer.multibase();
+    let below = |parent: &str| Pattern::parse(&format!("{}:{peer}:{parent}:**", Opcode::P)).ok();
+    // If the pattern would exceed a limit, a wider one takes its place.
+    below(parent).or_else(|| PolicyName::beginnings_of(parent).find_map(below))
 }
 
 /// Returns the paths in the header `destination`.

@@ -36,16 +36,19 @@ impl Policies {
     /// one target for each named resource, one below it, and one below none of them cover every
     /// possible decision.
     pub fn representatives(&self, pattern: &Pattern) -> Vec<Fqmn> {
-        let named: HashSet<&str> = self.resources().flat_map(|it| it.split(':')).collect();
+        let text = pattern.as_str();
+        // Any other resource has all of the pattern below it, or nothing.
+        let fixed = text.split('*').next().unwrap_or_default();
+        let resources = Vec::from_iter(self.resources().filter(|it| it.starts_with(fixed)));
+        let named: HashSet<&str> = resources.iter().flat_map(|it| it.split(':')).collect();
         let mut numbers = (0..=named.len()).map(|number| number.to_string());
         let unnamed = numbers.find(|it| !named.contains(it.as_str())).unwrap_or_default();
-        let text = pattern.to_string();
         let filled: Vec<&str> = text
             .split(':')
             .map(|it| if matches!(it, "*" | "**") { &unnamed } else { it })
             .collect();
         let mut candidates = BTreeSet::from([filled.join(":")]);
-        for resource in self.resources() {
+        for resource in resources {
             // A resource that is as long as the pattern has something below it only through `**`.
             let rest = filled.get(resource.split(':').count()..).filter(|rest| !rest.is_empty());
             let rest = rest.map_or_else(|| unnamed.clone(), |rest| rest.join(":"));

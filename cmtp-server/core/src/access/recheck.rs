@@ -1,7 +1,7 @@
 //! Rechecks of an admitted caller's rights against the current tokens and policies.
 
+use std::future;
 use std::sync::Arc;
-use std::{future, iter};
 
 use cmtp_codec::{Fqmn, Pattern};
 use cmtp_policy::{Decider, Readings};
@@ -137,10 +137,8 @@ impl CallerRights {
 
     /// Whether the caller may read every target that `pattern` covers.
     pub fn may_read_all(&self, pattern: &Pattern) -> bool {
-        let decider = Arc::clone(&self.policies.borrow());
-        let mut sets = iter::once(&*decider).chain(self.token.peer().map(|peer| &peer.policies));
-        self.token.scope().read().iter().any(|granted| granted.includes(pattern))
-            && sets.all(|set| set.policies().representatives(pattern).iter().all(|it| self.may(it)))
+        let permits = |caller: &PolicyCaller| self.access(caller).may_read_all(pattern);
+        permits(&self.policy_caller) && self.under_new_policies().as_ref().is_none_or(permits)
     }
 
     /// Whether a scope pattern that explicitly names `code` covers the target.

@@ -2,10 +2,11 @@
 //!
 //! For a user of the gateway, the policies must permit that user too.
 
+use std::iter;
 use std::sync::Arc;
 
-use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Fqmn, Pattern};
 use cmtp_policy::{Decision, Readings, User, for_every_caller};
 use cmtp_server_store::refusal::Refusal;
 use cmtp_spec::binding;
@@ -44,6 +45,15 @@ impl Access<'_> {
         self.policy_caller.decide(target).is_forbidden()
     }
 
+    /// Whether the caller may read every target that `pattern` covers.
+    pub(crate) fn may_read_all(self, pattern: &Pattern) -> bool {
+        let PolicyCaller { policies, peer, .. } = self.policy_caller;
+        let sets = iter::once(&**policies).chain(peer.as_ref().map(|it| &it.policies));
+        let mut targets = sets.flat_map(|set| set.policies().representatives(pattern));
+        self.token.scope().read().iter().any(|granted| granted.includes(pattern))
+            && targets.all(|it| self.policy_caller.decide(&it).is_allowed)
+    }
+
     /// [HTP-17] Authorizes the other readings of a request to `target`.
     pub(crate) fn check_readings(self, target: &Fqmn, readings: &Readings) -> Result<(), Refusal> {
         // [DOR-40] A node MUST reject an opaque path that might mean a forbidden target.
@@ -51,6 +61,11 @@ impl Access<'_> {
             && self.policy_caller.policies.policies().has_forbid()
         {
             return Err(Refusal::bad_request(cause.to_string()));
+        }
+        // [MSH-30] A forwarder cannot filter a signed response.
+        if let Some(all) = readings.revealed.as_ref().filter(|it| !self.may_read_all(it)) {
+            let detail = format!("a peer's list or feed needs permission to read all of {all}");
+            return Err(Refusal::forbidden(detail + "; name a narrower target, or get access"));
         }
         let outside = readings.required.iter().find(|it| self.token.covering(it).is_none());
         let outside = outside.map(|reading| (reading.clone(), not_covered(self.token, reading)));

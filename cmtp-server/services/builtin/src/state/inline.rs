@@ -62,8 +62,7 @@ impl Inline {
 pub(crate) fn includes_values(call: &Call<'_>) -> Result<bool, Refusal> {
     match text(call.origin, INCLUDE)? {
         None => Ok(false),
-        // A forwarder can apply its own policies to a key only if a request names that key.
-        Some("values") => Ok(call.peer().is_none()),
+        Some("values") => Ok(true),
         Some(other) => {
             let detail = format!("the field {INCLUDE} is {other:?}; expected values");
             Err(Refusal::bad_request(detail))

@@ -313,7 +313,13 @@ impl Explain {
     ) -> anyhow::Result<ExitCode> {
         let mut decision = decide(target);
         let readings = Readings::of_target(target).filter(|_| decision.is_allowed);
-        let reading = readings.and_then(|it| it.denied(target, permits, &decide));
+        let reading = readings.as_ref().and_then(|it| it.denied(target, permits, &decide));
+        // [MSH-30] A peer's change feed needs every target below the followed one.
+        let revealed = readings.and_then(|it| it.revealed);
+        let below = revealed.iter().flat_map(|it| permits.representatives(it));
+        if let Some(denied) = below.map(|it| decide(&it)).find(|it| !it.is_allowed) {
+            decision = denied;
+        }
         // Only an API has readings. A door serves nothing else, and a forwarder assumes one.
         let is_api = self.user.is_some()
             || ForwardedTarget::is_opcode(target.opcode())
