@@ -245,7 +245,7 @@ impl Events {
 
     /// Returns whether the next event is already buffered.
     pub fn is_at_hand(&self) -> bool {
-        self.lines.as_ref().is_some_and(Lines::is_at_hand)
+        self.lines.as_ref().is_some_and(Lines::is_buffered)
     }
 
     /// Returns whether the node routed the subscription to a service instead of its event store.

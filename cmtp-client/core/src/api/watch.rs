@@ -196,8 +196,8 @@ impl Watch {
     }
 
     /// Returns whether the next item is already buffered.
-    pub fn is_at_hand(&self) -> bool {
-        !self.must_list && self.updates.is_at_hand()
+    pub fn is_buffered(&self) -> bool {
+        !self.must_list && self.updates.is_buffered()
     }
 
     /// Describes the value of a put, if this watch reports values.

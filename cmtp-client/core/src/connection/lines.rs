@@ -43,7 +43,7 @@ impl Lines {
     }
 
     /// Returns whether the next line is already buffered.
-    pub(crate) fn is_at_hand(&self) -> bool {
+    pub(crate) fn is_buffered(&self) -> bool {
         self.line_end().is_some()
     }
 

@@ -160,8 +160,8 @@ impl Subscription {
     ///
     /// # Errors
     /// As [`Subscription::next`].
-    pub fn next_at_hand(&self) -> Result<Option<Event>, Error> {
-        self.feed.take_at_hand(|reader| reader.events.is_at_hand(), self.next())
+    pub fn next_buffered(&self) -> Result<Option<Event>, Error> {
+        self.feed.take_buffered(|reader| reader.events.is_at_hand(), self.next())
     }
 
     /// Ends the subscription. In a group, its unacknowledged events go to other members.

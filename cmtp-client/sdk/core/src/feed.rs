@@ -52,13 +52,13 @@ impl<T> Feed<T> {
         result
     }
 
-    /// Runs `next` on this thread if its item `is_at_hand`, and otherwise returns `None`.
-    pub(crate) fn take_at_hand<R>(
+    /// Runs `next` on this thread if its item `is_buffered`, and otherwise returns `None`.
+    pub(crate) fn take_buffered<R>(
         &self,
-        is_at_hand: impl FnOnce(&T) -> bool,
+        is_buffered: impl FnOnce(&T) -> bool,
         next: impl Future<Output = Result<Option<R>, Error>>,
     ) -> Result<Option<R>, Error> {
-        let is_ready = self.reader.try_lock().is_ok_and(|it| it.as_ref().is_some_and(is_at_hand));
+        let is_ready = self.reader.try_lock().is_ok_and(|it| it.as_ref().is_some_and(is_buffered));
         if is_ready { next.now_or_never().unwrap_or(Ok(None)) } else { Ok(None) }
     }
 

@@ -115,9 +115,11 @@ impl Watch {
     ///
     /// # Errors
     /// As [`Watch::next`].
-    pub fn next_at_hand(&self) -> Result<Option<Update>, Error> {
-        self.feed
-            .take_at_hand(|it| it.as_ref().is_some_and(cmtp_client::Watch::is_at_hand), self.next())
+    pub fn next_buffered(&self) -> Result<Option<Update>, Error> {
+        self.feed.take_buffered(
+            |it| it.as_ref().is_some_and(cmtp_client::Watch::is_buffered),
+            self.next(),
+        )
     }
 
     /// Ends the watch.

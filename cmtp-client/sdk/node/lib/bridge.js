@@ -129,7 +129,7 @@ const CLASSES = {
 const METHODS = [
   ...["did", "caller", "state", "names", "contracts", "call", "api", "atPeer", "close"],
   ...["publish", "publishAll", "subscribe", "resume", "group"],
-  ...["ready", "next", "nextAtHand", "deadLetters", "ack", "nack", "bury", "seek", "remove"],
+  ...["ready", "next", "nextBuffered", "deadLetters", "ack", "nack", "bury", "seek", "remove"],
   ...["get", "write", "writeAll", "list", "history", "watch"],
   ...["register", "whois", "renew", "transfer", "release"],
   ...["query", "deploy", "upgrade", "info", "pause", "send", "id", "read"],

@@ -35,7 +35,7 @@ export class Feed {
 
   /** @returns {Promise<IteratorResult<T, undefined>>} */
   async next() {
-    const item = await this.#wait(() => this.#source.next(), () => this.#source.nextAtHand());
+    const item = await this.#wait(() => this.#source.next(), () => this.#source.nextBuffered());
     if (item !== undefined) return { done: false, value: this.#convert(item) };
     return this.return();
   }
@@ -62,14 +62,14 @@ export class Feed {
   /**
    * @template Result
    * @param {() => import("./native.js").Operation<Result>} start
-   * @param {() => Result | undefined} [atHand] Returns the result if it needs no operation.
+   * @param {() => Result | undefined} [buffered] Returns the result if it needs no operation.
    */
-  async #wait(start, atHand) {
+  async #wait(start, buffered) {
     // An item must not overtake that of an earlier call.
     const isFirst = ++this.#waits === 1;
     try {
       if (this.#isClosed) return undefined;
-      return (isFirst ? atHand?.() : undefined) ?? (await run(start, this.#signal));
+      return (isFirst ? buffered?.() : undefined) ?? (await run(start, this.#signal));
     } catch (error) {
       // `for await` does not call `return` after an error.
       this.close();

@@ -80,7 +80,7 @@ export interface Source<T> {
   ready(): Operation<void>;
   next(): Operation<T | undefined>;
   /** Returns the next item if it is already buffered. */
-  nextAtHand(): T | undefined;
+  nextBuffered(): T | undefined;
   close(): void;
 }
 

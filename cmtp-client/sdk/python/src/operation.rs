@@ -19,7 +19,7 @@ pub(crate) struct Operation(Local<Task>);
 
 struct Task {
     slot: Arc<Slot>,
-    /// `None` if the result was at hand.
+    /// `None` if the result was buffered.
     handle: Option<AbortHandle>,
 }
 

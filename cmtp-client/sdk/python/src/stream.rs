@@ -65,9 +65,9 @@ impl Stream {
     }
 
     fn next(&self) -> PyResult<Operation> {
-        let at_hand = self.0.with(|source| Ok(source.next_at_hand()))?;
-        if !matches!(at_hand, Ok(None)) {
-            return Ok(Operation::finished(self.0.runtime(), at_hand));
+        let buffered = self.0.with(|source| Ok(source.next_buffered()))?;
+        if !matches!(buffered, Ok(None)) {
+            return Ok(Operation::finished(self.0.runtime(), buffered));
         }
         self.0.start(|source| async move {
             Ok(match source {
@@ -95,10 +95,10 @@ impl Stream {
 }
 
 impl Source {
-    fn next_at_hand(&self) -> Result<Option<Item>, Error> {
+    fn next_buffered(&self) -> Result<Option<Item>, Error> {
         Ok(match self {
-            Self::Events(events) => events.next_at_hand()?.map(|it| Item::Event(event(&it))),
-            Self::Watch(watch) => watch.next_at_hand()?.map(|it| Item::Update(update(it))),
+            Self::Events(events) => events.next_buffered()?.map(|it| Item::Event(event(&it))),
+            Self::Watch(watch) => watch.next_buffered()?.map(|it| Item::Update(update(it))),
             Self::Body(_) => None,
         })
     }

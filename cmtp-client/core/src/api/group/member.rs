@@ -107,7 +107,7 @@ impl Member {
 
     /// Returns whether the next event is already buffered.
     pub fn is_at_hand(&self) -> bool {
-        self.stream.as_ref().is_some_and(|(lines, _)| lines.is_at_hand())
+        self.stream.as_ref().is_some_and(|(lines, _)| lines.is_buffered())
     }
 
     /// Returns whether the member has a stream. It has none before the first call of

@@ -43,7 +43,7 @@ impl Updates {
     }
 
     /// Returns whether the first update needs no read.
-    pub(super) fn is_at_hand(&self) -> bool {
+    pub(super) fn is_buffered(&self) -> bool {
         self.queue.front().is_some_and(|first| first.wanted.is_none())
     }
 

@@ -14,7 +14,7 @@ impl Methods for Subscription {
         Ok(match method {
             "ready" => Invoked::operation(async move { events.ready().await }),
             "next" => Invoked::operation(async move { events.next().await }),
-            "nextAtHand" => Invoked::value(events.next_at_hand()?),
+            "nextBuffered" => Invoked::value(events.next_buffered()?),
             "close" => {
                 events.close();
                 Invoked::Value(Js::Undefined)

@@ -43,7 +43,7 @@ impl Methods for Watch {
         Ok(match method {
             "ready" => Invoked::operation(async move { watch.ready().await }),
             "next" => Invoked::operation(async move { watch.next().await }),
-            "nextAtHand" => Invoked::value(watch.next_at_hand()?),
+            "nextBuffered" => Invoked::value(watch.next_buffered()?),
             "close" => {
                 watch.close();
                 Invoked::Value(Js::Undefined)

@@ -95,7 +95,7 @@ impl Methods for HttpBody {
         let body = self.clone();
         Ok(match method {
             "next" => Invoked::operation(async move { body.next().await }),
-            "nextAtHand" => Invoked::Value(Js::Undefined),
+            "nextBuffered" => Invoked::Value(Js::Undefined),
             "close" => {
                 body.close();
                 Invoked::Value(Js::Undefined)
