@@ -121,14 +121,7 @@ impl Authenticator {
 
     /// Uses this identity's stored session at the node, if any, and renews it if due.
     pub(crate) async fn resume_session(&self) {
-        if self.has_token {
-            return;
-        }
-        let found = self.sessions().find(&self.wire().node);
-        let found = found.inspect_err(|error| tracing::warn!(%error, "failed to load the session"));
-        let Ok(Some(session)) = found else { return };
-        if !session.is_over() {
-            self.use_session(&session);
+        if !self.has_token && self.use_newer_session() {
             self.renew_if_due().await;
         }
     }
@@ -218,7 +211,9 @@ impl Authenticator {
 
     /// Uses a session that another connection or process has stored, and returns whether there is one.
     fn use_newer_session(&self) -> bool {
-        let Ok(Some(session)) = self.sessions().find(&self.wire().node) else { return false };
+        let found = self.sessions().find(&self.wire().node);
+        let found = found.inspect_err(|error| tracing::warn!(%error, "failed to load the session"));
+        let Ok(Some(session)) = found else { return false };
         let is_newer = !session.is_over() && session.token.digest() != self.current().token();
         if is_newer {
             self.use_session(&session);
