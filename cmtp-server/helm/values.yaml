@@ -10,7 +10,7 @@ maintenance: false
 image:
   # Your build of the Containerfile, without a tag. Required.
   repository: ""
-  # Default: the chart's appVersion. To pin a digest, write 0.1.0@sha256:….
+  # Default: the chart's appVersion. To pin a digest, write 0.2.0@sha256:….
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
