@@ -1,14 +1,11 @@
 //! Thread pools for blocking work that would stall the threads that serve connections.
 
-mod batches;
-
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{LazyLock, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
-
-pub use self::batches::Batches;
+use tokio::task::JoinHandle;
 
 /// A pool for one kind of work. Threads start on demand and exit when idle.
 pub struct Pool {
@@ -27,14 +24,18 @@ impl Pool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let running = self.runtime()?.spawn_blocking(work);
+        let running = self.spawn(work)?;
         Ok(running.await?)
     }
 
-    fn runtime(&self) -> io::Result<&Runtime> {
+    /// Queues `work` at once. It runs even if the handle is dropped.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<JoinHandle<T>> {
         let build = || (self.configure)(&mut Builder::new_current_thread()).build();
         match self.runtime.get_or_init(build) {
-            Ok(runtime) => Ok(runtime),
+            Ok(runtime) => Ok(runtime.spawn_blocking(work)),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
         }
     }
