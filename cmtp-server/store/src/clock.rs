@@ -34,14 +34,15 @@ pub fn text_of(micros: u64) -> Option<String> {
     on_calendar(micros).map(|time| time.to_string())
 }
 
-/// Awaits `future` until the deadline that `ends` returns.
+/// Awaits the future that `make` returns, until the deadline that `ends` returns.
 ///
 /// Most futures are ready at once. In that case no clock is read and no timer is created.
 pub async fn in_time<F: Future>(
     ends: impl FnOnce() -> Instant,
-    future: F,
+    make: impl FnOnce() -> F,
 ) -> Result<F::Output, Elapsed> {
-    let mut future = pin!(future);
+    // A future that is an argument would be stored twice: as the argument, and pinned.
+    let mut future = pin!(make());
     if let Poll::Ready(output) = poll!(&mut future) {
         return Ok(output);
     }
@@ -66,4 +67,23 @@ pub async fn sleep_until(time: u64) {
     };
     let mut timer = pin!(timer);
     poll_fn(|cx| if left().is_some() { timer.as_mut().poll(cx) } else { Poll::Ready(()) }).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+
+    use super::*;
+
+    #[test]
+    fn a_deadline_holds_one_copy_of_its_future() {
+        const STATE: usize = 4096;
+        let large = || async {
+            let state = [0_u8; STATE];
+            tokio::task::yield_now().await;
+            black_box(&state);
+        };
+        let size = size_of_val(&in_time(Instant::now, large));
+        assert!((STATE..2 * STATE).contains(&size), "{size}");
+    }
 }

@@ -249,7 +249,7 @@ impl<'a> Exchange<'a, '_> {
             // The next leader ends the write's entry, so a write that still waits must never be sent.
             () = traffic.being_cut(), if is_sent_write => return Ok(Err(stopping()).into()),
             // An in-process service usually replies at once.
-            result = in_time(|| Instant::now() + call.time_left, running) => Some(result),
+            result = in_time(|| Instant::now() + call.time_left, || running) => Some(result),
             // The caller has left. [JRN-2] That cancels a read, but a write keeps its outcome,
             // because the sender of a reset may ask for it again.
             () = async { outlet.stopped().await }, if is_cancellable => {

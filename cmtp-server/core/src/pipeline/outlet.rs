@@ -64,7 +64,8 @@ impl<'a> Outlet<'a> {
     /// As in [`Self::write`].
     pub(crate) async fn send(&mut self, part: SealedPart) -> Result<(), Fault> {
         let Recipient::InNode(request) = self.caller else { return self.write(encode(part)).await };
-        let sent = in_time(|| Instant::now() + self.answer_timeout, request.parts.send(part)).await;
+        let sent =
+            in_time(|| Instant::now() + self.answer_timeout, || request.parts.send(part)).await;
         sent.map_err(|_elapsed| self.give_up())?.map_err(|_closed| Fault::Gone)
     }
 
@@ -94,7 +95,7 @@ impl<'a> Outlet<'a> {
             let piece =
                 if bytes.len() < 2 * PIECE { mem::take(&mut bytes) } else { bytes.split_to(PIECE) };
             let length = piece.len();
-            match in_time(ends, stream.write_chunk(piece)).await {
+            match in_time(ends, || stream.write_chunk(piece)).await {
                 Ok(Ok(())) => windows.sent(length),
                 Ok(Err(_stopped_or_lost)) => return Err(Fault::Gone),
                 Err(_elapsed) => return Err(reset_on_timeout(stream)),

@@ -222,7 +222,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             self.has_waited = true;
             self.deadline.expires_at(self.assembler.open_layer().is_some())
         };
-        match in_time(ends, self.recv.read_chunk(READ_MAX, true)).await {
+        match in_time(ends, || self.recv.read_chunk(READ_MAX, true)).await {
             Ok(Ok(Some(chunk))) => {
                 self.deadline.received(chunk.bytes.len(), Instant::now, self.limits);
                 self.state.windows.received(chunk.bytes.len());
@@ -258,10 +258,10 @@ impl<'a, 'n> Incoming<'a, 'n> {
             let body = usize::try_from(self.body_length).unwrap_or(usize::MAX);
             // A complete body must not wait for memory just to read its END.
             let more = if self.reader.next_type() == Some(FrameType::END) { 0 } else { frame };
-            in_time(ends, self.share.reserve_body(body.saturating_add(more))).await
+            in_time(ends, || self.share.reserve_body(body.saturating_add(more))).await
         } else {
             // Reserve the whole frame, so that two half-read heads cannot deadlock.
-            in_time(ends, self.head_memory.reserve(frame)).await
+            in_time(ends, || self.head_memory.reserve(frame)).await
         };
         drop(pause);
         if let Some(wait_start) = wait_start {

@@ -92,7 +92,7 @@ impl SegmentSource {
         if until <= Instant::now() {
             return self.take_ready();
         }
-        match in_time(|| until, self.whole_segment()).await {
+        match in_time(|| until, || self.whole_segment()).await {
             Ok(body) => body,
             Err(_elapsed) => self.take_started(),
         }

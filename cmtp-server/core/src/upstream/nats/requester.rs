@@ -1,6 +1,5 @@
 //! One route's requests: the wait for a connection, and the choice of the reply that counts.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -97,12 +96,11 @@ impl Requester {
         let send_by = started + time_left / 2;
         let original = Original { payload: request.payload.clone(), started, deadline };
         let stream = request.stream;
-        // Pinned here, because `in_time` would hold two copies of each future.
-        let sent = in_time(|| send_by, pin!(self.send(request, send_by))).await;
+        let sent = in_time(|| send_by, || self.send(request, send_by)).await;
         let mut sent = sent.map_err(|_elapsed| RequestFailure::Stalled)??;
         let mut skipped = Skipped::default();
         let ends = || started + time_left.saturating_sub(DEADLINE_LEAD);
-        let reply = in_time(ends, pin!(self.reply(&mut sent, &original, &mut skipped))).await;
+        let reply = in_time(ends, || self.reply(&mut sent, &original, &mut skipped)).await;
         self.warn_of(&skipped);
         match reply {
             Ok(Ok(reply)) => {

@@ -103,7 +103,8 @@ impl ChunkReader {
         let gap_max = self.gap_max;
         let ends = move || Instant::now() + gap_max;
         // [NAT-63] Silence is never the end.
-        let chunk = in_time(ends, self.sent.next_chunk()).await.map_err(|_elapsed| self.stall())?;
+        let chunk =
+            in_time(ends, || self.sent.next_chunk()).await.map_err(|_elapsed| self.stall())?;
         let Chunk { payload, error, answer, mut charge, room } =
             chunk.map_err(|failure| self.refusal(failure))?;
         drop(room);
@@ -129,7 +130,7 @@ impl ChunkReader {
         }
         let bytes = if self.makes_events { event_of(&payload) } else { payload };
         // [LIM-10] A service with flow control waits for the caller's memory.
-        let charged = in_time(ends, charge.reserve(bytes.len())).await;
+        let charged = in_time(ends, || charge.reserve(bytes.len())).await;
         charged.map_err(|_elapsed| self.refusal(RequestFailure::Overflow))?;
         self.charge = Some(charge);
         answer.accept().await;
