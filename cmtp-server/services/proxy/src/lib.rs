@@ -15,6 +15,7 @@ mod body;
 mod buffers;
 mod check;
 mod connections;
+mod cork;
 mod duplex;
 mod echo;
 mod external;

@@ -25,6 +25,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
+use crate::cork::Corked;
 use crate::duplex::RequestBody;
 use crate::failure::HttpFailure;
 use crate::gate::{self, Gate, Gated};
@@ -78,7 +79,7 @@ impl Sender {
             builder.initial_connection_window_size(CONNECTION_WINDOW);
         }
         let (reader, writer) = split(stream);
-        let stream = TokioIo::new(join(Gated::new(reader, gate.as_ref()), writer));
+        let stream = TokioIo::new(join(Gated::new(reader, gate.as_ref()), Corked::new(writer)));
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         let of_task = fallback.clone();
         executor.execute(async move {
