@@ -126,11 +126,13 @@ test("a signal aborts the upload, the wait and the body", async () => {
 });
 
 test("a stream that breaks is an error, not an end", async () => {
-  const streaming = once(signals, "stream");
-  const reader = (await fetch("http://llm/events")).body.getReader();
-  await reader.read();
-  (await streaming)[0].destroy();
-  await assert.rejects(reader.read(), { name: "Unreachable" });
+  for (const [method, name] of Object.entries({ GET: "Unreachable", POST: "OutcomeUnknown" })) {
+    const streaming = once(signals, "stream");
+    const reader = (await fetch("http://llm/events", { method })).body.getReader();
+    await reader.read();
+    (await streaming)[0].destroy();
+    await assert.rejects(reader.read(), { name });
+  }
 });
 
 test("a second process can use the same API, and an unread stream lets it end", async () => {

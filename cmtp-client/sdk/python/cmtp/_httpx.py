@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import _native
 from ._api import NOT_CONNECTED, ApiProof
-from ._errors import Timeout, Unreachable, UsageError
+from ._errors import OutcomeUnknown, Timeout, Unreachable, UsageError
 from ._streams import AsyncStream, Stream
 from ._wait import run, run_async
 
@@ -131,7 +131,7 @@ def _library_errors(request: Any, phase: str = "Read") -> Iterator[None]:
     except Timeout as error:
         message = NOT_CONNECTED if phase == "Connect" else str(error)
         raise getattr(_library(request), f"{phase}Timeout")(message, request=request) from error
-    except Unreachable as error:
+    except (Unreachable, OutcomeUnknown) as error:
         raise getattr(_library(request), f"{phase}Error")(str(error), request=request) from error
 
 

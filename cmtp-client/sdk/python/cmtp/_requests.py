@@ -13,7 +13,7 @@ import urllib3
 from . import _native
 from ._api import NOT_CONNECTED, ApiProof
 from ._arguments import to_bytes
-from ._errors import Timeout, Unreachable
+from ._errors import OutcomeUnknown, Timeout, Unreachable
 from ._streams import Stream
 from ._wait import run
 
@@ -77,7 +77,10 @@ class _Body(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         # urllib3 converts `Timeout` and `Unreachable`, because they are the usual `OSError`s.
-        rest = self._rest or memoryview(self._chunks.get(self._timeout) or b"")
+        try:
+            rest = self._rest or memoryview(self._chunks.get(self._timeout) or b"")
+        except OutcomeUnknown as error:
+            raise ConnectionError(str(error)) from error
         length = min(len(rest), len(buffer))
         buffer[:length], self._rest = rest[:length], rest[length:]
         return length

@@ -89,15 +89,17 @@ def test_stream_that_is_closed_early_has_a_proof(node, client, gate):
     assert (exchange.body, exchange.is_cut) == (b"one\n", True)
 
 
-def test_httpx_raises_its_own_errors(library, client, gate):
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_httpx_raises_its_own_errors(library, client, gate, method):
     with pytest.raises(library.ReadTimeout):
         client.get(f"/wait/{gate.name}", timeout=library.Timeout(None, read=0.05))
-    with client.stream("GET", f"/cut/{gate.name}") as response:
+    with client.stream(method, f"/cut/{gate.name}") as response:
         lines = response.iter_lines()
         assert next(lines) == "one"
         gate.opened.set()
-        with pytest.raises(library.ReadError):
+        with pytest.raises(library.ReadError) as caught:
             next(lines)
+    assert ("may or may not have taken effect" in str(caught.value)) == (method == "POST")
 
 
 def test_stopped_node_is_a_connect_timeout(world, upstream):
@@ -131,10 +133,11 @@ def test_requests_gets_proofs(node, session):
         session.get("http://orders/status/404").raise_for_status()
 
 
-def test_requests_streams(node, session, gate):
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_requests_streams(node, session, gate, method):
     with pytest.raises(requests.ReadTimeout):
         session.get(f"http://orders/wait/{gate.name}", timeout=(None, 0.05))
-    whole, cut = (session.get(f"http://orders/{it}/{gate.name}", stream=True) for it in ["stream", "cut"])
+    whole, cut = (session.request(method, f"http://orders/{it}/{gate.name}", stream=True) for it in ["stream", "cut"])
     lines, cut_lines = whole.iter_lines(), cut.iter_lines()
     assert next(lines) == next(cut_lines) == b"one"
     gate.opened.set()

@@ -11,7 +11,7 @@ use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Uri, header};
 use bytes::Bytes;
 use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, ProofUpkeep};
 use cmtp_client::text;
-use cmtp_codec::http::ApiName;
+use cmtp_codec::http::{ApiName, is_safe_method};
 use http_body_util::BodyExt;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
@@ -90,6 +90,8 @@ pub struct HttpBody {
 struct Chunks {
     body: Body,
     progress: Progress,
+    /// Whether the request's method may have an effect.
+    is_write: bool,
 }
 
 impl Node {
@@ -174,6 +176,7 @@ impl Api {
         self.0.check_open()?;
         let request =
             request.into_http().map_err(|it| Error::usage(format!("the request: {it}")))?;
+        let is_write = !is_safe_method(request.method().as_str());
         let gateway = self.0.gateway.get_or_try_init(|| self.0.open()).await?;
         let (head, body) = gateway.call(request).await.into_parts();
         // A complete response has a known size, and its proof is stored already.
@@ -184,7 +187,7 @@ impl Api {
             (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
         };
         // The gateway cuts its streams when it is closed. A reader must see that as an error.
-        let feed = Feed::new(Chunks { body, progress }, &CancellationToken::new());
+        let feed = Feed::new(Chunks { body, progress, is_write }, &CancellationToken::new());
         let headers = head.headers.iter().map(header).collect();
         Ok(HttpResponse { status: head.status.as_u16(), headers, body: HttpBody { feed }, proof })
     }
@@ -249,7 +252,7 @@ impl HttpBody {
     /// Returns the next chunk, or `None` at the end. This method is cancel safe.
     ///
     /// # Errors
-    /// [`ErrorKind::Unreachable`] if the stream was cut.
+    /// [`ErrorKind::Unreachable`] if the stream was cut, or [`ErrorKind::OutcomeUnknown`] if it is that of a write.
     pub async fn next(&self) -> Result<Option<Bytes>, Error> {
         let chunk = self.feed.read(|mut turn| async move {
             let Some(chunks) = turn.reader() else { return Ok(None) };
@@ -272,7 +275,10 @@ impl Chunks {
                     Ok(data) if !data.is_empty() => return Ok(Some(data)),
                     _trailers => {}
                 },
-                Some(Err(error)) => break Err(Error::new(ErrorKind::Unreachable, error)),
+                Some(Err(error)) => {
+                    let error = Error::new(ErrorKind::Unreachable, error);
+                    break Err(error.with_unknown_outcome(self.is_write));
+                }
                 None => break Ok(None),
             }
         };
