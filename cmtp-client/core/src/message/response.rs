@@ -163,9 +163,10 @@ impl Answer {
         self.replay.to_saved()
     }
 
-    /// Returns whether the error is from a service outside the node, or from the attempt to reach it.
+    /// Returns whether the error is from a service outside the node, from the attempt to reach it, or from
+    /// a cut of its stream.
     pub(crate) fn has_failed_after_dispatch(&self) -> bool {
-        self.refused_at() == Some(Step::SERVE)
+        matches!(self.refused_at(), Some(Step::SERVE | Step::SEGMENT))
             && self.replay.message.links.iter().any(|link| link.step() == Step::DISPATCH)
     }
 }
