@@ -25,6 +25,8 @@ pub(super) struct Fallback {
     /// The server's name, for the log.
     upstream: String,
     is_needed: AtomicBool,
+    /// Whether the server has rejected HTTP/1.1 since.
+    is_impossible: AtomicBool,
 }
 
 impl Protocol {
@@ -62,14 +64,26 @@ impl Protocol {
 
 impl Fallback {
     pub(super) const fn new(upstream: String) -> Self {
-        Self { upstream, is_needed: AtomicBool::new(false) }
+        Self { upstream, is_needed: AtomicBool::new(false), is_impossible: AtomicBool::new(false) }
     }
 
     /// Returns the part of `protocol` that works with the server.
     pub(super) fn narrow(&self, protocol: Protocol) -> Protocol {
+        let is_active =
+            self.is_needed.load(Ordering::Relaxed) && !self.is_impossible.load(Ordering::Relaxed);
         match protocol {
-            Protocol::Negotiated if self.is_needed.load(Ordering::Relaxed) => Protocol::Http1,
+            Protocol::Negotiated if is_active => Protocol::Http1,
             other => other,
+        }
+    }
+
+    /// [HTP-57] Returns to HTTP/2 for good, because the server has rejected HTTP/1.1 in a handshake.
+    pub(super) fn abandon(&self) {
+        if !self.is_impossible.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                upstream = self.upstream,
+                "the service has no HTTP/1.1, so it gets HTTP/2 again; set http2 = true in its route"
+            );
         }
     }
 
@@ -79,7 +93,8 @@ impl Fallback {
         let error = error.source()?.downcast_ref::<h2::Error>()?;
         let reason = error.reason()?;
         let is_invalid = error.is_library() && reason != Reason::NO_ERROR;
-        if reason != Reason::HTTP_1_1_REQUIRED && !is_invalid {
+        let needs_http1 = reason == Reason::HTTP_1_1_REQUIRED || is_invalid;
+        if !needs_http1 || self.is_impossible.load(Ordering::Relaxed) {
             return None;
         }
         if !self.is_needed.swap(true, Ordering::Relaxed) {

@@ -185,6 +185,7 @@ pub(super) struct NewConnection {
 }
 
 /// The way in which a new connection will end.
+#[derive(Clone)]
 enum Ending {
     Plain,
     /// Its request has `connection: close`.
@@ -327,9 +328,27 @@ impl Server {
         limit: Duration,
         ending: Ending,
     ) -> io::Result<NewConnection> {
-        let protocol = self.fallback.narrow(protocol);
-        let is_streamed = matches!(ending, Ending::OfUpload(_));
         let deadline = Instant::now() + limit;
+        let is_rejection =
+            |error: &io::Error| tls::handshake_failure(error) == Some(tls::OTHER_PROTOCOL);
+        loop {
+            let narrowed = self.fallback.narrow(protocol);
+            match self.open_with(narrowed, deadline, ending.clone()).await {
+                Err(error) if narrowed != protocol && is_rejection(&error) => {
+                    self.fallback.abandon();
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    async fn open_with(
+        &self,
+        protocol: Protocol,
+        deadline: Instant,
+        ending: Ending,
+    ) -> io::Result<NewConnection> {
+        let is_streamed = matches!(ending, Ending::OfUpload(_));
         let mut is_unconfirmed = false;
         let connecting = async {
             match &self.address {
@@ -337,6 +356,7 @@ impl Server {
                     let stream = match &self.proxy {
                         Some(Err(error)) => return Err(io::Error::other(error.clone())),
                         Some(Ok(proxy)) => {
+                            let limit = deadline.saturating_duration_since(Instant::now());
                             let stream = Box::pin(proxy.connect(host, *port, limit)).await?;
                             socket::configure(&stream)?;
                             stream

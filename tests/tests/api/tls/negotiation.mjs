@@ -55,10 +55,21 @@ function faulty(react) {
   });
 }
 
+// Has no HTTP/1.1, and responds to `/invalid` with a length but no body.
+function onlyHttp2() {
+  const respond = handler();
+  return http2.createSecureServer({ cert, key }, (request, response) => {
+    if (request.url !== "/invalid") return respond(request, response);
+    response.setHeader("content-length", 3);
+    response.end();
+  });
+}
+
 const both = (options) => http2.createSecureServer({ cert, key, allowHTTP1: true, ...options }, handler());
 const kinds = {
   both: () => both({ settings: { maxConcurrentStreams: 1 } }),
   http1: () => https.createServer({ cert, key }, handler()),
+  http2: onlyHttp2,
   mutual: () => both({ ca: cert, requestCert: true, rejectUnauthorized: true }),
   // nginx does this at a connection's 1,000th request.
   closing: () => both().on("stream", (stream) => stream.session.close()),

@@ -136,6 +136,19 @@ fn the_fallback_to_http1_sends_no_write_twice() {
 }
 
 #[test]
+fn an_invalid_response_does_not_cut_off_a_server_without_http1() {
+    // [HTP-57]
+    let apis = Apis::start(&[("http2", "")]);
+    let door = apis.door(0);
+    for runs in 1..=2 {
+        assert_eq!(Call::new("POST /invalid").to(&door).problem()["outcome-unknown"], true);
+        let response = Call::new("POST /counted").to(&door);
+        assert_eq!(response.text(), "2.0");
+        assert_eq!(response.header("x-runs"), runs.to_string());
+    }
+}
+
+#[test]
 fn the_limits_of_an_http2_server_cost_no_call() {
     // [HTP-9] [HTP-29]
     let apis = Apis::start(&[("both", ""), ("closing", "")]);
