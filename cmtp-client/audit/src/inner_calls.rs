@@ -46,6 +46,12 @@ pub enum InnerCallsError {
     /// The journal is not that of the node that served the call.
     #[error("the archive is that of {0}, which did not serve this call")]
     OtherNode(PublicKey),
+    /// The journal ends before the inner calls, with this number of entries.
+    #[error(
+        "the archive has {0} entries, and ends before this call; export it again, and if it is still \
+         too short, check with `cmtp audit verify --receipt` whether the node has lost the call"
+    )]
+    EndsEarlier(u64),
     /// The journal can't be read.
     #[error(transparent)]
     Journal(#[from] AuditError),
@@ -81,7 +87,9 @@ pub fn find_inner_calls(
     let mut journal = journal.past_damage();
     journal.skip_until(since.saturating_sub(skew));
     let mut is_at_end = true;
+    let mut latest = 0;
     while let Some(commit) = next_commit(&mut journal)? {
+        latest = latest.max(commit.time);
         if commit.time.saturating_add(skew) >= since {
             search.push(&commit);
             notes.read(&commit, &search.evidence);
@@ -90,6 +98,13 @@ pub fn find_inner_calls(
             is_at_end = false;
             break;
         }
+    }
+    // An export from before the call contradicts nothing.
+    let length = journal.next_index();
+    let is_older = message.entry().is_some_and(|it| latest <= it.time)
+        && root.entry().is_none_or(|index| index >= length);
+    if is_at_end && is_older && last >= length && journal.damage().is_empty() {
+        return Err(InnerCallsError::EndsEarlier(length));
     }
     let mut evidence = search.finish();
     let listed = evidence.calls.iter().chain([&root]).flat_map(TreeCall::listed);

@@ -122,11 +122,7 @@ async fn a_replay_shows_the_tree_until_an_erasure_takes_it_with_its_order() {
         ("@ada @ada-reserve", 0, "authentic, with 1 of 2 inner calls, 1 not shown"),
         // The inner call is swapped, or else missing.
         ("@ada @bob-reserve", 4, "another call's inner call"),
-        (
-            "@ada --archive @early --keys @early.keys",
-            4,
-            "invalid, with 0 of 2 inner calls, 2 missing",
-        ),
+        ("@ada --archive @early --keys @early.keys", 2, "ends before this call; export it again"),
         ("@ada --archive @early", 2, "--keys"),
     ] {
         assert_has(&replay(line).exited(code).both(), &[text]);
