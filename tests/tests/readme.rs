@@ -188,7 +188,7 @@ fn has_anchor(page: &Path, anchor: &str) -> bool {
 }
 
 fn run_all(page: &str) {
-    let text = fs::read_to_string(root().join(page)).unwrap();
+    let text = with_samples(&fs::read_to_string(root().join(page)).unwrap());
     let steps = steps(&text);
     let shown = text.lines().filter(|line| line.starts_with("$ ")).count();
     assert!(shown > 0 && steps.len() == shown, "{} of {shown} commands were found", steps.len());
@@ -227,6 +227,22 @@ fn run_all(page: &str) {
             step.expected
         );
     }
+}
+
+/// Puts the section that starts a sample before a page that links to it.
+fn with_samples(page: &str) -> String {
+    let mut text = String::new();
+    for (folder, file, heading) in [
+        ("docs/start", "first-api.md", "Start the sample API"),
+        ("docs/quic", "nats-services.md", "Start the sample shop"),
+    ] {
+        let anchor = heading.to_lowercase().replace(' ', "-");
+        if page.contains(&format!("{file}#{anchor})")) {
+            let tutorial = fs::read_to_string(root().join(folder).join(file)).unwrap();
+            text += tutorial.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
+        }
+    }
+    text + page
 }
 
 struct Step {

@@ -46,7 +46,7 @@ async function order(node) {
   show("order", "Ordering…");
   offerProof(undefined);
   try {
-    const answer = await node.call("0xSW:shop:orders:create", JSON.stringify({ qty, note }));
+    const answer = await node.call("shop/orders/create", JSON.stringify({ qty, note }));
     show("order", `The shop has accepted your order of ${boxes}.`);
     element("order-status").className = "accepted";
     offerProof(answer.proof);

@@ -251,7 +251,7 @@ test("a page verifies proofs, and loads the verifier only then", async t => {
   const proof = await user.saveProof();
   assert.equal(modules(), 1);
   const results = await user.script(shop, async (cmtp, node, bytes, place) => {
-    const proof = Uint8Array.from(bytes), changed = proof.with(place, bytes[place] ^ 1), asked = "0xSW:shop:orders:create";
+    const proof = Uint8Array.from(bytes), changed = proof.with(place, bytes[place] ^ 1), asked = "shop/orders/create";
     const reason = async (...values) => {
       try {
         await cmtp.verify(...values);

@@ -132,7 +132,7 @@ const VARIABLES: [&str; 3] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_BUS"];
 const AFTER: &str = "\
 Getting started:
   cmtp id new                             create an identity, to sign your requests
-  cmtp call cmtp://HOST/0xSW:shop:orders:create --data @order.json --login --save order.cmtp
+  cmtp call cmtp://HOST/shop/orders/create --data @order.json --login --save order.cmtp
   cmtp audit replay order.cmtp            step through the layers of that call's proof
   cmtp verify order.cmtp --pin DID        verify a proof offline
   cmtp door cmtp://HOST --for shop        run a local HTTP proxy that stores a proof of each call
