@@ -106,6 +106,11 @@ fn every_other_block_is_tested() {
 }
 
 #[test]
+fn book_has_every_page_and_no_broken_link() {
+    stdout_of(Command::new(root().join("tests/pages/run")).arg("test_book"));
+}
+
+#[test]
 fn guide_to_several_services_quotes_its_example() {
     let unindented = |text: &str| Vec::from_iter(text.lines().map(str::trim)).join("\n");
     let example = files(&root().join("cmtp-server/examples/system"), &["conf", "go", "py", "toml"]);
