@@ -65,8 +65,8 @@ try_debian() {
 }
 
 quick_start() {
-    cp README.md tests/packaging/quick-start "$root/opt"
-    inside sh -c 'useradd --create-home reader && exec runuser --login reader --command "bash /opt/quick-start /opt/README.md"'
+    cp docs/start/first-api.md tests/packaging/quick-start "$root/opt"
+    inside sh -c 'useradd --create-home reader && exec runuser --login reader --command "bash /opt/quick-start /opt/first-api.md"'
 }
 
 try_life_cycle() {
