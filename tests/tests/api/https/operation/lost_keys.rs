@@ -64,6 +64,28 @@ fn a_restore_onto_an_empty_disk_needs_a_choice_about_the_keys() {
 }
 
 #[test]
+fn a_restore_reserves_the_names_of_an_api_whose_first_key_is_newer_than_the_backup() {
+    // [LOG-30] [DOR-49]
+    for has_api in [true, false] {
+        let (mut public, _) = with_a_key_removed_since_the_backup();
+        let directory = public.scene.home.file("backup").join("doors/shop");
+        fs::remove_dir_all(&directory).unwrap();
+        if has_api {
+            fs::create_dir(&directory).unwrap();
+        }
+        for _ in 0..2 {
+            assert_eq!(restore(&public, &[])["api_keys"], json!([]));
+            for name in ["ada", "leaked"] {
+                let reused = public.scene.node.cmtpd(&["api-key", "add", name, "--for", "shop"]);
+                assert!(reused.exited(1).err().contains("--same-user"), "{has_api} {name}");
+            }
+        }
+        let key = add_key(&public.scene.node, &["ada", "--same-user"]);
+        assert_eq!(statuses(&mut public, &key), [401, 200]);
+    }
+}
+
+#[test]
 fn no_command_takes_a_lost_file_for_an_empty_one() {
     let public = Public::new("");
     public.link(&public.call("GET /"));

@@ -1,13 +1,16 @@
 //! [LOG-30] Access and data that were removed since a backup, according to the data that it replaces.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use cmtp_base::files::directory_of;
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive};
 use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
+use cmtp_codec::http::ApiName;
 use cmtp_codec::journal::SettingReader;
 use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_codec::{Entry, PublicKey};
@@ -162,7 +165,13 @@ impl Removed {
             fs::write(staging.join(GAP), format!("{}\n", self.gap.unwrap_or_else(clock::now)))?;
         }
         let mut doubtful = Doubtful::default();
-        for api in ApiKeyFile::apis_in_node(staging) {
+        // The next restore must not take a key's absence from a file of this time for a removal.
+        let no_time = UNIX_EPOCH + Duration::from_secs(1);
+        let restored = ApiKeyFile::apis_in_node(staging);
+        let mut apis = BTreeSet::from_iter(restored.iter().map(ApiName::as_str));
+        // [DOR-49] An API that is newer than the backup has names to reserve too.
+        apis.extend(self.keys.iter().map(KeysAt::api));
+        for api in apis.into_iter().filter_map(|it| it.parse::<ApiName>().ok()) {
             let file = ApiKeyFile::in_node(staging, &api);
             // A damaged file admits nobody.
             let Ok(keys) = file.entries() else { continue };
@@ -182,8 +191,7 @@ impl Removed {
                     let is_listed = !keeps_unconfirmed || !faults.contains_key(&index);
                     doubtful.unconfirmed.extend(is_listed.then(|| name.clone()));
                     if !keeps_unconfirmed {
-                        // The next restore must not take the key's absence for a removal.
-                        known_until = Some(UNIX_EPOCH + Duration::from_secs(1));
+                        known_until = Some(no_time);
                         dropped.insert(key.sha256.clone());
                         continue;
                     }
@@ -198,7 +206,17 @@ impl Removed {
             if dropped.is_empty() && !has_later_groups && removed_names.is_empty() {
                 continue;
             }
-            let modified = fs::metadata(file.path())?.modified()?;
+            let modified = match fs::metadata(file.path()) {
+                // The API got its first key after the backup.
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    DirBuilder::new()
+                        .recursive(true)
+                        .mode(0o700)
+                        .create(directory_of(file.path()))?;
+                    no_time
+                }
+                found => found?.modified()?,
+            };
             let changed = file.change(|keys| {
                 keys.retain(|key| !dropped.contains(&key.sha256));
                 keys.extend(removed_names);
