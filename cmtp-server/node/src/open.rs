@@ -116,9 +116,7 @@ impl Node {
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
         check_backup(config, &grants)?;
-        if let Err(error) = upgrade_keys(&config.data) {
-            tracing::warn!(%error, "can't store the node's keys in the current format");
-        }
+        upgrade_keys(&config.data)?;
         let journal = JournalConfig {
             folder,
             segment_bytes: config.journal.segment_bytes,

@@ -12,7 +12,7 @@ use std::thread;
 use cmtp_codec::Digest;
 use cmtp_tests::load::{Caller, Load, check};
 use cmtp_tests::witness::{Site, Witness, http, until};
-use cmtp_tests::{Home, Node, OutputExt, Volume, copy, size_from};
+use cmtp_tests::{Home, Node, OutputExt, Volume, binary, copy, size_from};
 
 /// Small logs, so that some are moved and others started during a backup.
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n[log]\ninterval-ms = 20\n";
@@ -583,4 +583,26 @@ fn a_start_does_not_write_the_checksum_of_mounted_keys_in_place() {
     let _node =
         Node::start_in(node.data(), CONFIG, &["unshare", "-m", "sh", "-c", mount, arg(&file)]);
     assert_eq!(fs::read_to_string(&file).unwrap(), older);
+}
+
+#[test]
+fn no_node_starts_with_keys_that_the_last_release_accepts() {
+    // [NKY-17]
+    let mut node = Node::start(CONFIG);
+    node.stop();
+    let file = node.data().join("online.keys");
+    let text = fs::read_to_string(&file).unwrap();
+    let (_, rest) = text.split_once('\n').unwrap();
+    fs::write(&file, format!("cmtp-duplex-online-keys-v0\n{rest}")).unwrap();
+
+    let read_only = "mount --bind -o ro \"$0\" \"$0\" && exec timeout 120 \"$@\"";
+    let mut serve = Command::new("unshare");
+    serve.args(["-m", "sh", "-c", read_only, arg(&file)]).arg(binary("cmtpd"));
+    serve.args(["serve", "--listen", "127.0.0.1:0", "--data", arg(node.data())]);
+    assert!(serve.output().unwrap().exited(1).err().contains("online.keys"));
+
+    let mount = "mount --bind \"$0\" \"$0\" && exec \"$@\"";
+    let _node =
+        Node::start_in(node.data(), CONFIG, &["unshare", "-m", "sh", "-c", mount, arg(&file)]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), format!("cmtp-duplex-online-keys-v1\n{rest}"));
 }

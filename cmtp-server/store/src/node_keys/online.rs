@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use cmtp_base::files::{Existing, replace_atomically, write_whole};
@@ -203,18 +204,42 @@ impl OnlineKeys {
 }
 
 /// [NKY-17] Gives the keys in the data directory `data` of a single node the current header and a checksum.
+///
+/// Fails only if programs of format 6 would still accept the file.
 pub fn upgrade_keys(data: &Path) -> Result<(), NodeKeysError> {
     let path = data.join(FILE);
-    let text = fs::read_to_string(&path)
-        .map_err(|source| NodeKeysError::Io { path: path.clone(), source })?;
-    if text.starts_with(HEADER) && text.lines().any(|line| line.ends_with(CHECKSUM)) {
+    let is_current = fs::read_to_string(&path).is_ok_and(|text| {
+        text.starts_with(HEADER) && text.lines().any(|line| line.ends_with(CHECKSUM))
+    });
+    if is_current {
         return Ok(());
     }
+    let Err(error) = replace_keys(data) else { return Ok(()) };
+    // On a full disk, the lock's file may be impossible to create.
+    let _lock = lock(data).ok();
+    raise_version(&path).map_err(|source| NodeKeysError::Io { path, source })?;
+    tracing::warn!(%error, "can't rewrite the node's keys with a checksum");
+    Ok(())
+}
+
+fn replace_keys(data: &Path) -> Result<(), NodeKeysError> {
+    let path = data.join(FILE);
     let _lock = lock(data)?;
     let keys = OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
-    // Neither is worth the risk of a write in place.
+    // A checksum is not worth the risk of a write in place.
     replace_atomically(&path, keys.file_text(data)?.as_bytes())
         .map_err(|source| NodeKeysError::Io { path, source })
+}
+
+/// Changes the header's `v0` to `v1` in place. One byte needs no space, and a crash cannot tear it.
+fn raise_version(path: &Path) -> io::Result<()> {
+    let text = fs::read_to_string(path)?;
+    let Some(start) = text.lines().next().and_then(|it| it.strip_suffix('0')) else {
+        return Ok(());
+    };
+    let file = File::options().write(true).open(path)?;
+    file.write_all_at(b"1", start.len() as u64)?;
+    file.sync_all()
 }
 
 /// Returns a checksum of the secrets. The key list covers only the seeds.
