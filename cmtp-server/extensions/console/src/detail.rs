@@ -52,7 +52,9 @@ pub(super) async fn describe(
         let texts = texts.map(|(links, _)| links).filter(|it| *it != stored);
         let has_texts = texts.is_some();
         let mut links = texts.unwrap_or(stored);
-        call["masked"] = json!(mask_secrets(&mut links, MaskDepth::Decoded) || has_texts);
+        let has_secret = mask_secrets(&mut links, MaskDepth::Decoded);
+        call["masked"] = json!(has_secret || has_texts);
+        call["has_clear_secret"] = json!(has_secret && !has_texts);
         let verify = || evaluate(start.clone(), &Expectations::of(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
             let mut replay = exchange.replay.into_inner();

@@ -7,7 +7,7 @@ use cmtp_tests::http::gzip;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, Running, assert_has, binary, reserve_port};
 
-use super::{CONFIG, Console, Public, proof_of};
+use super::{CONFIG, Console, HOST, Public, add_key, proof_of};
 use crate::api::client::Call;
 use crate::api::upstream::Upstream;
 
@@ -43,6 +43,33 @@ fn the_console_has_the_text_and_no_secret() {
     fs::write(&file, data_encoding::BASE64.decode(base64.as_bytes()).unwrap()).unwrap();
     console.scene.verify([file]);
     super::super::authentic(&console.scene.node.did, console.get(&proof_of(listed)));
+}
+
+#[test]
+fn a_display_with_stars_says_whether_the_proof_has_the_secret() {
+    // [WHD-11]
+    let config = CONFIG.replace("[https]", "keep-secrets = ['/vault']\n[https]");
+    let public = Public::with_config(&format!("console = \"{HOST}\"\n{config}"), None);
+    let admin = add_key(&public.scene.node, &["admin", "--for", "console", "--group", "console"]);
+    let console = Console { public, admin };
+    let data = console.scene.node.data().to_str().unwrap();
+    let file = console.scene.home.file("saved.cmtp");
+    for (path, is_clear) in [("/vault", true), ("/login", false)] {
+        let call = console.call(&format!("POST {path}")).body(r#"{"password": "typed-4711"}"#);
+        console.call_with(call, 200, &[], b"{}");
+        let listed = &console.calls(&format!("/shop/calls?path={path}"))[0];
+        let page = console.json(&format!("{}&format=page", proof_of(listed)));
+        assert!(page["masked"] == true && page["has_clear_secret"] == is_clear, "{path}");
+
+        let id = listed["id"].as_str().unwrap();
+        let shown =
+            console.scene.home.cmtp(["audit", "show", data, id, "--save", file.to_str().unwrap()]);
+        let shown = shown.succeeded();
+        assert!(!shown.out().contains("typed-4711"));
+        let saved = String::from_utf8_lossy(&fs::read(&file).unwrap()).contains("typed-4711");
+        let said = [shown.out(), shown.err()].map(|it| it.contains("in clear"));
+        assert_eq!((saved, said), (is_clear, [is_clear; 2]), "{path}");
+    }
 }
 
 #[test]

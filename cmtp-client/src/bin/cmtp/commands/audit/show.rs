@@ -100,7 +100,9 @@ impl Show {
         let mut found = find(&self.source, seeker.as_mut(), &wanted, &mut notes)?;
         // A script may store the output of --body, such as a value of State.
         for found in found.iter_mut().filter(|_| self.body.is_none()) {
-            found.is_masked |= mask_secrets(&mut found.links, MaskDepth::Decoded);
+            let has_secret = mask_secrets(&mut found.links, MaskDepth::Decoded);
+            found.has_clear_secret = has_secret && !found.is_masked;
+            found.is_masked |= has_secret;
         }
         if !notes.is_empty() && (self.save.is_some() || self.body.is_some()) {
             return Err(
@@ -186,6 +188,10 @@ impl Show {
             let proved = exchange.and_then(|it| with_inclusion_proof(&self.source, seeker, it));
             let written = write_whole(path, proved.as_ref().unwrap_or(stored), Existing::Replace);
             written.with_context(|| format!("can't write {}", path.display()))?;
+            if found.has_clear_secret {
+                let path = path.display();
+                terminal::say!("cmtp: warning: {path} has a password or a token in clear");
+            }
         }
         Ok(())
     }

@@ -31,6 +31,8 @@ pub(super) struct Found {
     pub(super) links: Vec<Link>,
     /// Whether `*` replaces a secret in them.
     pub(super) is_masked: bool,
+    /// Whether only the display has the stars, and `stored` has the secret.
+    pub(super) has_clear_secret: bool,
     /// The message as a file, unless it has not ended or nothing remains of it.
     pub(super) stored: Option<Bytes>,
 }
@@ -292,7 +294,7 @@ impl Collector {
                 Frame::Seal(Box::new(seal)).encode(&mut file);
                 file.freeze()
             });
-            Ok(Found { request, links, is_masked, stored })
+            Ok(Found { request, links, is_masked, has_clear_secret: false, stored })
         });
         found.collect()
     }

@@ -59,6 +59,7 @@ impl View<'_> {
             json!(self.call().replaced_headers().map(|it| Vec::from_iter(it.split(','))));
         view["withheld"] = json!(self.withheld());
         view["masked"] = json!(self.found.is_masked);
+        view["has_clear_secret"] = json!(self.found.has_clear_secret);
         view["caveats"] = json!(self.caveats());
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
         self.exchange.inspect(|exchange| display::add_addresses(exchange, &mut view));
@@ -105,6 +106,7 @@ impl View<'_> {
         let by_clock = postdated.map_or(String::new(), |it| {
             format!(", but {} by the node's clock", value::time(it.layer_time))
         });
+        let masked = if self.found.has_clear_secret { MASKED_HERE } else { MASKED };
         vec![
             ("entry", Some(request.index.to_string())),
             ("time", Some(value::time(request.time) + &by_clock)),
@@ -133,7 +135,7 @@ impl View<'_> {
             ("outcome", request.outcome().map(str::to_owned)),
             ("content", content.map(str::to_owned)),
             ("withheld", Some(self.withheld().join("; ")).filter(|it| !it.is_empty())),
-            ("masked", self.found.is_masked.then(|| MASKED.to_owned())),
+            ("masked", self.found.is_masked.then(|| masked.to_owned())),
             (
                 "omitted",
                 self.call().is_body_omitted().then(|| "the body of the API's error".to_owned()),
@@ -187,4 +189,5 @@ const UNTRUSTED: &str = "consistent, not authentic: pass the node's DID with --p
 const MARKED: &str = "consistent, not authentic: its key was replaced as possibly compromised; \
     save it, and get a proof from the node: cmtp prove FILE URL";
 
+const MASKED_HERE: &str = "* replaces each byte of a password or a token, but only here; the journal and a saved proof have it in clear";
 pub(super) const MASKED: &str = "* replaces each byte of a password or a token; the operator gets the whole proof with `cmtpd unmask`";
