@@ -20,7 +20,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 VECTORS = HERE.parent / "cmtp-spec" / "vectors"
 MAGIC = bytes.fromhex("89434d54500d0a1a") + b"\x00"
-LAYER, SEAL, INTERIM = 0x02, 0x08, 0x0a
+LAYER, SEAL, INTERIM, MASKED = 0x02, 0x08, 0x0a, 0x1a
 BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
 Seed = tuple[str, bytes]
@@ -40,6 +40,16 @@ def varint(value: int) -> bytes:
 
 def frame(number: int, payload: bytes) -> bytes:
     return varint(number) + varint(len(payload)) + payload
+
+
+def interim_ends(data: bytes) -> Iterator[int]:
+    """The offset after each INTERIM frame."""
+    at = 0
+    while at + 1 < len(data):
+        number, size = data[at], 1 << (data[at + 1] >> 6)
+        at += 1 + size + int.from_bytes(data[at + 1:at + 1 + size], "big") % (1 << (8 * size - 2))
+        if number == INTERIM:
+            yield at
 
 
 def streams() -> Iterator[Seed]:
@@ -133,7 +143,10 @@ def stored() -> Iterator[Seed]:
     for name, group, case in cases("message"):
         if group["type"] == "answer":
             version = b"\1" if b"http-input" in bytes.fromhex(case["origin"]) else b"\0"  # DUP-12
-            yield name, MAGIC[:-1] + version + bytes.fromhex(case["origin"] + case["input"])
+            data = bytes.fromhex(case["origin"] + case["input"])
+            yield name, MAGIC[:-1] + version + data
+            for end in interim_ends(data):
+                yield f"{name}-partial-{end}", MAGIC[:-1] + version + data[:end]
 
 
 def audit() -> Iterator[Seed]:
@@ -351,6 +364,54 @@ def tunnel() -> Iterator[Seed]:
     yield "full", b"".join(size.to_bytes(2, "big") for size in [4000] * 16 + [1503, 1502, 1])
 
 
+def mask() -> Iterator[Seed]:
+    secret = "s3cr3t-0123456789abcdef"
+    json_text = f'{{"user": "ada", "password": "{secret}"}}'
+    deltas = "".join(f'data: {{"delta":{{"content":"{part}"}}}}\n\n' for part in ("api_", "key=s3cr3t", "-0123456789 "))
+    jwt = ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in (b'{"alg":"HS256"}', b'{"sub":"ada"}', bytes(range(32))))
+    texts = [
+        ("application/json", json_text),
+        ("application/json", json.dumps({"body": json_text, "env": [{"name": "DB_PASS", "value": secret}]})),
+        ("application/x-www-form-urlencoded", f"grant_type=authorization_code&code={secret}&next=%2F%3Fpwd%3D{secret}"),
+        ("multipart/form-data; boundary=b", f'--b\r\nContent-Disposition: form-data; name="password"\r\n\r\n{secret}\r\n--b--'),
+        ("application/xml", f'<a pwd="{secret}"><password>{secret}</password>&quot;passwd&quot;:&quot;{secret}&quot;</a>'),
+        ("application/yaml", f"password: |\n  {secret}\n  more\nflow: {{api_key: [{secret}, b]}}\n- DB_PASS={secret}\n"),
+        ("text/plain", f"postgres://ada:{secret}@db/shop {jwt} {base64.b64encode(json_text.encode()).decode()}"),
+        ("text/plain", f"-----BEGIN PRIVATE KEY-----\n{base64.b64encode(bytes(48)).decode()}\n-----END PRIVATE KEY-----\n"),
+        ("text/plain", f"the service repeats {secret}"),
+        ("text/event-stream", deltas),
+    ]
+    # The flags that fuzz/src/mask.rs lists, the content type, the coding, and the body.
+    bodies = [(flags, kind, "", text.encode()) for flags in (0, 1, 5) for kind, text in texts]
+    for flags in 0, 1:
+        bodies.append((flags, "application/json", "", json_text.encode("utf-16")))
+        bodies.append((flags, "application/json", "gzip", gzip.compress(json_text.encode(), mtime=0)))
+    payload = json_text.encode()
+    bodies.append((2, "", "", bytes([0x81, 0x80 | len(payload), 1, 1, 1, 1]) + bytes(byte ^ 1 for byte in payload)))
+    bodies.append((3, "", "", bytes([0x81, len(payload)]) + payload))
+    for number, (flags, content_type, coding, content) in enumerate(bodies):
+        for size in 0, 7, 255:
+            for at, query in enumerate([f"token={secret}", "Basic " + base64.b64encode(f"ada:{secret}".encode()).decode()]):
+                yield f"mask-{number}-{size}-{at}", bytes([flags, size]) + f"{content_type}\n{coding}\n{query}\n".encode() + content
+
+
+def record() -> Iterator[Seed]:
+    for name, _, case in cases("masked"):
+        yield name, bytes.fromhex(case["input"])
+    for name, _, case in cases("chain"):
+        # A MASKED frame with a text for the body and the first private field of layer 0.
+        yield name, frame(MASKED, b"\0\2" + b"\0\0\1\1*" + b"\1\4etag\1\1*") + bytes.fromhex("".join(case["layers"]))
+    for name, _, case in cases("difference"):
+        earlier = bytes.fromhex(case["earlier"])
+        yield name, bytes([len(earlier)]) + earlier + bytes.fromhex(case["input"])
+    for count in 1, 8, 9:
+        yield f"parents-{count}", " ".join([f"shop:{'0a' * 16}:{'1b' * 32}"] * count).encode()
+    for count in 0, 2, 128, 129:
+        yield f"children-{count}", " ".join(f"{index}:{'2c' * 32}" for index in range(count)).encode()
+    signer = "did:key:z6MkvDqGT54cXesYGvABpF1UapVNwjCqRcafi4Px6Thv5T3Z"
+    yield "report", f"cmtp audit report v1\nverdict sound\n\n\N{EM DASH} {signer} {base64.b64encode(bytes(68)).decode()}\n".encode()
+
+
 def key_of(pin: str) -> bytes:
     """The key in a DID or a fleet's ID."""
     number = 0
@@ -359,7 +420,7 @@ def key_of(pin: str) -> bytes:
     return number.to_bytes(34, "big")[2:]
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed, token, tunnel)}
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed, token, tunnel, mask, record)}
 TARGETS["input"] = pieces
 TARGETS["filter"] = filters
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cmtp_codec::input::is_duplex;
 use cmtp_codec::{
     Body, Chain, Digest, Field, Link, LinkError, Message, StoredHeader, Unverified, Verdict,
-    Verified, Withheld,
+    Verified, Withheld, read_partial, verify_partial,
 };
 use cmtp_spec::{FieldIndex, KeyUse, LayerFlags, Step, uses};
 
@@ -19,8 +19,16 @@ use crate::node::{Commit, NODE};
 /// - `[STO-8]` Withholding never changes the heads or the verdict.
 /// - A message that parses but is invalid becomes valid once the node seals it, unless it was
 ///   forwarded.
+/// - `[STO-12]` A partial file is no stored message, and is never authentic.
 pub fn stored(data: &[u8]) {
     let file = Bytes::copy_from_slice(data);
+    if let Ok(Some(partial)) = read_partial(file.clone()) {
+        assert!(Unverified::from_stored(file).is_err());
+        if let Ok(replay) = verify_partial(partial) {
+            assert_eq!(replay.verdict, Verdict::Consistent);
+        }
+        return;
+    }
     let message = match Unverified::from_stored(file.clone()) {
         Ok(message) => message,
         Err(error) => {

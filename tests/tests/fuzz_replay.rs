@@ -128,6 +128,16 @@ fn tunnel() {
 }
 
 #[test]
+fn mask() {
+    replay("mask", cmtp_fuzz::mask, 200);
+}
+
+#[test]
+fn record() {
+    replay("record", cmtp_fuzz::record, 40);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =
