@@ -55,6 +55,13 @@ fn format_6_opens() {
 }
 
 #[test]
+fn format_7_opens() {
+    // The archive's node has fixed addresses.
+    let Some(_network) = Network::enter() else { return };
+    assert!(checks_passed(7) >= 79);
+}
+
+#[test]
 fn cluster_format_1_opens() {
     // The members' addresses are fixed, so they need a network of their own.
     let Some(_network) = Network::enter() else { return };
@@ -299,7 +306,7 @@ fn every_archive_has_a_test() {
     let is_archive = |name: &String| {
         ["format-", "cluster-", "team-", "mesh-", "duplex-"].iter().any(|it| name.starts_with(it))
     };
-    assert_eq!(names.filter(is_archive).count(), 10);
+    assert_eq!(names.filter(is_archive).count(), 11);
 }
 
 fn checks_passed(format: u32) -> u32 {
