@@ -173,7 +173,7 @@ impl MessageReader {
         Masked::show(&self.masked, &mut self.links, self.written);
     }
 
-    /// Returns [`Self::links`] for a caller that puts withheld parts back.
+    /// Returns [`Self::links`] for a caller that withholds parts, or puts them back.
     pub fn links_mut(&mut self) -> &mut [Link] {
         &mut self.links
     }

@@ -6,10 +6,7 @@ use cmtp_client_door::Problem;
 use cmtp_codec::{Digest, Link, ProcessVerdict};
 use cmtp_server_gateway::proofs::journal::CallProof;
 use cmtp_server_gateway::proofs::{PAGE_MAX, Proof, gather, open_in_turn};
-use cmtp_view::{
-    Expectations, MaskDepth, SavedFile, article, evaluate, mask_secrets, matches_html,
-    unverified_article,
-};
+use cmtp_view::{Expectations, SavedFile, article, evaluate, matches_html, unverified_article};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -50,11 +47,8 @@ pub(super) async fn describe(
     let words = words.to_vec();
     let render = move || -> Result<(Value, Option<Root>), Problem> {
         let texts = texts.map(|(links, _)| links).filter(|it| *it != stored);
-        let has_texts = texts.is_some();
-        let mut links = texts.unwrap_or(stored);
-        let has_secret = mask_secrets(&mut links, MaskDepth::Decoded);
-        call["masked"] = json!(has_secret || has_texts);
-        call["has_clear_secret"] = json!(has_secret && !has_texts);
+        call["masked"] = json!(texts.is_some());
+        let links = texts.unwrap_or(stored);
         let verify = || evaluate(start.clone(), &Expectations::of(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
             let mut replay = exchange.replay.into_inner();

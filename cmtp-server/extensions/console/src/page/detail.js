@@ -2,7 +2,7 @@
 
 import { ApiError, download, request, save } from "./api.js";
 import { isAbort, make, message, one, sentence, whileBusy } from "./elements.js";
-import { CLEAR_SECRET, MASKED } from "./notes.js";
+import { MASKED } from "./notes.js";
 import { address } from "./view.js";
 
 /** @import { Api } from "./api.js" */
@@ -14,7 +14,6 @@ import { address } from "./view.js";
  * @property {string[]} words
  * @property {boolean} is_open
  * @property {boolean} masked
- * @property {boolean} has_clear_secret
  * @property {string | null} [fault]
  * @property {string} [note]
  * @property {InnerCalls | null} [inner_calls]
@@ -120,7 +119,6 @@ function articleOf(detail, api, trace) {
   // Callers of the protocol look for the layers first, and those of an HTTP API for the bodies.
   if (!api.general) article.querySelector(".columns")?.before(...article.querySelectorAll(".timeline"));
   if (detail.masked) article.querySelector(".columns")?.before(make("p", { className: "note plain" }, sentence(MASKED)));
-  if (detail.has_clear_secret) article.prepend(make("p", { className: "note open" }, sentence(CLEAR_SECRET)));
   if (detail.note) article.prepend(make("p", { className: "note open" }, detail.note));
   if (detail.fault) article.prepend(make("p", { className: "note bad" }, detail.fault));
   return article;

@@ -101,7 +101,6 @@ async function listUnsearched(pages, filters, signal) {
 }
 
 export const MASKED = "each * replaces a byte of a password or a token";
-export const CLEAR_SECRET = "the proof of this call has a password or a token in clear, which only this page masks";
 export const UNRECORDED = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
 // The API and the user of such a call are unknown, so a number would count other customers' calls.
 const ERASED = "erased and expired calls are never listed";

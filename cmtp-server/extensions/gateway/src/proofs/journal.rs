@@ -25,7 +25,7 @@ use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
 pub use self::archived::ArchiveReader;
-use self::pieces::{Missing, Piece, Pieces, ProofQuery};
+use self::pieces::{Missing, Piece, Pieces, ProofQuery, SecretForm};
 use crate::in_process::{Current, InProcess, problem};
 use crate::link::{LinkHolder, ProofLink};
 use crate::proofs::{Format, Proof, ProofOwner, ProofSource, incomplete, not_yours, unreadable};
@@ -38,7 +38,7 @@ pub struct JournalProofs {
     api: ApiName,
 }
 
-/// The proof of one call, whose reader the console has authorized.
+/// The proof of one call, whose reader the console has authorized. It withholds each part with a secret.
 #[derive(Debug, Clone)]
 pub struct CallProof {
     proofs: JournalProofs,
@@ -46,7 +46,7 @@ pub struct CallProof {
     begin: u64,
     /// The number and the archive of its node, unless that is this one.
     other: Option<(u32, Arc<ArchiveReader>)>,
-    is_shown: bool,
+    secrets: SecretForm,
 }
 
 impl JournalProofs {
@@ -85,7 +85,7 @@ impl JournalProofs {
                 api,
                 allows_partial,
                 reader: None,
-                is_shown: false,
+                secrets: SecretForm::Stored,
             },
         )
         .await
@@ -98,7 +98,7 @@ impl JournalProofs {
         begin: u64,
         other: Option<(u32, Arc<ArchiveReader>)>,
     ) -> CallProof {
-        CallProof { proofs: self, id, begin, other, is_shown: false }
+        CallProof { proofs: self, id, begin, other, secrets: SecretForm::Withheld }
     }
 
     async fn read_link(current: &Current, query: ProofQuery) -> Result<Proof, Problem> {
@@ -213,7 +213,7 @@ impl ProofSource for JournalProofs {
 impl CallProof {
     /// Reads the texts of masked parts in place of their hashes. The result is for a display, and does not verify.
     pub fn shown(self) -> Self {
-        Self { is_shown: true, ..self }
+        Self { secrets: SecretForm::Shown, ..self }
     }
 
     pub async fn read(&self, allows_partial: bool) -> Result<Proof, Problem> {
@@ -228,7 +228,7 @@ impl CallProof {
             credentials: Vec::new(),
             api: None,
             allows_partial,
-            is_shown: self.is_shown,
+            secrets: self.secrets,
         };
         JournalProofs::read_link(&current, query).await
     }

@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use cmtp_client_door::LinkToken;
 use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser};
-use cmtp_codec::journal::{MessageReader, Record, RecordError, read_links};
-use cmtp_codec::{KeyList, Receipt, Seal, Verified, Verifier};
+use cmtp_codec::journal::{Masked, MessageReader, Record, RecordError, read_links};
+use cmtp_codec::{KeyList, Link, Receipt, Seal, Verified, Verifier};
 use cmtp_server_store::journal::is_pruned;
 use cmtp_spec::{EntryType, KeyUse};
+use cmtp_view::{MaskDepth, Masker};
 
 use crate::link::ProofLink;
 use crate::proofs::journal::archived::{ArchiveReader, ArchivedRecords};
@@ -27,10 +28,20 @@ pub(super) struct ProofQuery {
     /// The API that the message must be for. The secret of a fleet's links is in many places.
     pub(super) api: Option<ApiName>,
     pub(super) allows_partial: bool,
-    /// Whether to write the texts of masked parts, which makes no valid proof.
-    pub(super) is_shown: bool,
+    pub(super) secrets: SecretForm,
     /// The reader for another node's message, unless it needs a new one.
     pub(super) reader: Option<Arc<ArchiveReader>>,
+}
+
+/// The form of the bodies and fields that have a password or a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SecretForm {
+    /// As in the journal, which has some in clear. Only the caller gets this form.
+    Stored,
+    /// Their hashes.
+    Withheld,
+    /// Their texts with stars, which make no valid proof.
+    Shown,
 }
 
 /// A reader of one message.
@@ -41,7 +52,9 @@ pub(super) struct Pieces {
     pub(super) verifier: Verifier,
     /// Whether the message is a stream without a final seal.
     pub(super) is_open: bool,
-    is_shown: bool,
+    secrets: SecretForm,
+    /// The search for secrets that the journal has in clear.
+    masker: Option<Box<Masker>>,
     user: Option<String>,
     credentials: Vec<String>,
     api: Option<ApiName>,
@@ -95,7 +108,8 @@ impl Pieces {
             verifier: Verifier::new(Some(keys.root), Some(Arc::clone(&keys))),
             keys,
             is_open,
-            is_shown: query.is_shown,
+            secrets: query.secrets,
+            masker: (query.secrets != SecretForm::Stored).then(Box::default),
             user: query.user.clone(),
             credentials: query.credentials.clone(),
             api: query.api.clone(),
@@ -114,9 +128,7 @@ impl Pieces {
         let pause_at = self.searched() + SEARCHED_PER_PART;
         while let Some((index, record, receipt)) = self.next_record(pause_at)? {
             self.push(&record, receipt)?;
-            if self.is_shown {
-                self.message.show_masked();
-            }
+            self.hide_secrets();
             if let Some(seal) = self.message.write_proof(Some(&self.keys), &mut frames) {
                 return Ok(Piece::Last { frames, seal: Box::new(seal), index });
             }
@@ -130,6 +142,29 @@ impl Pieces {
             true => Ok(Piece::None),
             false if self.searched() >= pause_at => Ok(Piece::Earlier(frames)),
             false => Err(Missing::Open),
+        }
+    }
+
+    /// [LOK-23] Gives the secrets in the layers of the last record their form.
+    fn hide_secrets(&mut self) {
+        // The node has masked this message. A search without the masked pieces would miss where a secret ends.
+        if !self.message.masked().is_empty() {
+            self.masker = None;
+        }
+        let is_shown = self.secrets == SecretForm::Shown;
+        if is_shown {
+            self.message.show_masked();
+        }
+        let Some(masker) = &mut self.masker else { return };
+        if is_shown {
+            masker.mask(self.message.links_mut(), MaskDepth::Decoded, &mut None);
+            return;
+        }
+        for link in self.message.links_mut() {
+            if let Link::Layer(layer) = link {
+                let parts = masker.parts(layer, true);
+                Masked { layer: 0, parts, boxed: Bytes::new() }.withhold(layer);
+            }
         }
     }
 
@@ -173,7 +208,7 @@ impl Pieces {
     }
 
     /// Checks that the message which begins with `links` is the one that the link was made for.
-    fn check_holder(&self, id: &str, links: &[cmtp_codec::Link]) -> Result<(), Missing> {
+    fn check_holder(&self, id: &str, links: &[Link]) -> Result<(), Missing> {
         let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
         // [DOR-24] After a restore, another caller may have sent the same id.
         // A `forbid` for every principal denies the listener too, which then is not admitted as a door.
