@@ -151,8 +151,8 @@ class Withholding(Scene):
             "spans": b"\n".join(self.collector.received),
         }
 
-    def check(self, withheld, stored, host, headers=None):
-        """`withheld` and `stored` have the values of each case by its name."""
+    def check(self, withheld, stored, host, headers=None, copies=COPIES):
+        """`withheld` and `stored` have the values of each case by its name. The latter must be in `copies`."""
         in_path, in_query = secrets.token_hex(8), secrets.token_hex(8)
         self.send(host, f"/{in_path}?{in_query}", headers=headers)
         self.wait_for_summaries(lambda: self.send(host, "/filler", bytes(self.SEGMENT), headers))
@@ -164,7 +164,7 @@ class Withholding(Scene):
 
         self.maxDiff = None
         self.assertEqual({case: places_of(it) for case, it in withheld.items() if places_of(it)}, {})
-        self.assertEqual({case: COPIES - places_of(it) for case, it in stored.items() if COPIES - places_of(it)}, {})
+        self.assertEqual({case: copies - places_of(it) for case, it in stored.items() if copies - places_of(it)}, {})
         # The other places have no bodies, so they get controls of their own.
         self.assertEqual(places_of(in_query), COPIES | {"summaries"})
         self.assertGreaterEqual(places_of(in_path), COPIES | {"summaries", "log", "spans"})
@@ -227,7 +227,8 @@ class Django(Withholding):
         withheld = self.log_in("/login", "ada", passwords["ada"])
         stored = self.log_in("/signin", "bob", passwords["bob"])
         self.assertEqual([it["path"] for it in self.listed_calls() if it["user"] == "api/ada"], ["/login/"])
-        self.check(withheld, stored, SITE)
+        # [LOK-23] The console withholds a password even under keep-secrets.
+        self.check(withheld, stored, SITE, copies=COPIES - {"console"})
         self.check_evidence()
 
 
