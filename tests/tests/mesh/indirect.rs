@@ -101,9 +101,10 @@ async fn a_list_or_a_feed_needs_every_target_below_its_own() {
         let detail = forward.text(FieldIndex::DETAIL).unwrap();
         assert!(detail.contains("to read all of") && !detail.contains("hidden"), "{detail}");
     }
-    // [EVT-10] A forbid for another caller, action or key does not matter.
+    // A forbid for another caller, action or key does not matter. [EVT-10] The rows have no values.
     let rows = mesh.send(list("0xS:0x001:b")).await.body().unwrap().to_vec();
-    assert!(String::from_utf8(rows).unwrap().contains(r#""data":"value""#));
+    let rows = String::from_utf8(rows).unwrap();
+    assert!(rows.contains("open") && !rows.contains(r#""data""#), "{rows}");
     for (feed, code) in [("0xE:0xS:0x001:b", 1), ("0xE:0xS:0x001:c", 0)] {
         let explain = ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target(feed)];
         mesh.shop.cmtpd(&explain).exited(code);

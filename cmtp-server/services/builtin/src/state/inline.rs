@@ -62,7 +62,8 @@ impl Inline {
 pub(crate) fn includes_values(call: &Call<'_>) -> Result<bool, Refusal> {
     match text(call.origin, INCLUDE)? {
         None => Ok(false),
-        Some("values") => Ok(true),
+        // [EVT-10] A server cannot tell whether the forwarder has authorized every key.
+        Some("values") => Ok(call.peer().is_none()),
         Some(other) => {
             let detail = format!("the field {INCLUDE} is {other:?}; expected values");
             Err(Refusal::bad_request(detail))
