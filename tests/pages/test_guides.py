@@ -93,6 +93,7 @@ class Guides(Page):
     def test_console(self):
         shell = self.shell()
         shell.start("cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443 --console")
+        self.assertIn("http://127.0.0.1:9435/#code=", shell.run("operations/console.md", "cmtpd console"))
         self.assertIn('Group::"corp/support"', shell.run("operations/console.md", "corp/support"))
 
     def test_duplex(self):
