@@ -132,7 +132,7 @@ impl RequestBudget<'_> {
     /// [LIM-10] Waits until the body may have `bytes`.
     pub(crate) async fn reserve_body(&mut self, bytes: usize) {
         if let Some(of_route) = &mut self.route_body
-            && !of_route.try_reserve(bytes)
+            && !of_route.try_reserve(bytes, &self.body)
         {
             Box::pin(of_route.wait_for(bytes)).await;
         }

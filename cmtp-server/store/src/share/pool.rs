@@ -206,6 +206,11 @@ impl Portion<'_> {
         sibling
     }
 
+    /// Whether this is the one portion of its address that may exceed the address's share.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.pool.0.lock().is_ahead(self)
+    }
+
     /// Makes this empty portion and its later siblings count for the pool of a route too.
     pub(super) fn count_for(&mut self, route: &ResourcePool) {
         self.of_route = Some(Box::new(route.portion(&self.account).sibling()));

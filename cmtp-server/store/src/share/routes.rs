@@ -171,8 +171,10 @@ impl Drop for RouteSlot {
 
 impl RouteBody {
     /// Grows the charge to `bytes` in total, and returns `false` if it would have to wait.
-    pub fn try_reserve(&mut self, bytes: usize) -> bool {
-        self.exemption.is_some() || self.portion.try_reserve(bytes)
+    ///
+    /// A body whose portion `of_node` is ahead never waits here, because the route's other bodies may wait for it.
+    pub fn try_reserve(&mut self, bytes: usize, of_node: &Portion<'_>) -> bool {
+        self.exemption.is_some() || self.portion.try_reserve(bytes) || of_node.is_ahead()
     }
 
     /// Waits for the `bytes` that [`Self::try_reserve`] did not get.
@@ -304,16 +306,49 @@ mod tests {
         // [LIM-16]
         let routes =
             routes(&ResourcePool::new(Kind::InFlight, 32), &ResourcePool::new(Kind::Waiting, 32));
+        let of_node = ResourcePool::new(Kind::Bodies, 100).portion(&account(1)).sibling();
         let grow = |body: &mut RouteBody, bytes: usize| {
-            body.try_reserve(bytes) || body.wait_for(bytes).now_or_never().is_some()
+            body.try_reserve(bytes, &of_node) || body.wait_for(bytes).now_or_never().is_some()
         };
         let mut bodies = [1, 2, 3].map(|last| routes.body("shop", &account(last)));
         assert_eq!(bodies.each_mut().map(|it| grow(it, 16)), [true; 3]);
         assert_eq!(bodies.each_mut().map(|it| grow(it, 40)), [true, false, false]);
-        assert!(routes.body("pay", &account(1)).try_reserve(40));
+        assert!(routes.body("pay", &account(1)).try_reserve(40, &of_node));
         let [first, mut second, _third] = bodies;
         drop(first);
         assert!(grow(&mut second, 40));
+    }
+
+    #[test]
+    fn bodies_for_several_routes_do_not_deadlock() {
+        // [LIM-10] [LIM-16]
+        const SIZE: usize = 10;
+        let routes =
+            routes(&ResourcePool::new(Kind::InFlight, 32), &ResourcePool::new(Kind::Waiting, 32));
+        let node = ResourcePool::new(Kind::Bodies, 100);
+        let account = account(1);
+        for (names, count) in
+            (1..=3_usize).flat_map(|names| (1..=32).map(move |count| (names, count)))
+        {
+            let mut bodies = Vec::from_iter((0..count).map(|number: usize| {
+                (routes.body(&(number % names).to_string(), &account), node.portion(&account), 0)
+            }));
+            // The bodies grow by one byte in turn.
+            while !bodies.is_empty() {
+                let mut has_grown = false;
+                for (of_route, of_node, size) in &mut bodies {
+                    let bytes = *size + 1;
+                    if (of_route.try_reserve(bytes, of_node)
+                        || of_route.wait_for(bytes).now_or_never().is_some())
+                        && of_node.reserve(bytes).now_or_never().is_some()
+                    {
+                        (*size, has_grown) = (bytes, true);
+                    }
+                }
+                assert!(has_grown, "{count} bodies for {names} routes");
+                bodies.retain(|(.., size)| *size < SIZE);
+            }
+        }
     }
 
     #[test]
