@@ -49,6 +49,7 @@ use std::time::Instant;
 
 use cmtp_client_core::in_process::InputReceiver;
 use cmtp_codec::http::Secrets;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Chain, KnownStatements, Layer};
 use cmtp_server_store::clock;
@@ -168,16 +169,6 @@ impl HeadVerdict {
         }
     }
 
-    /// Returns the name of an admitted request's route, if its service is outside the node.
-    pub(crate) fn outside_route<'l>(&self, live: &'l LiveConfig) -> Option<&'l str> {
-        let Self::Request { admission, .. } = self else { return None };
-        let route = match resolve::final_target(live, &admission.outcome.as_ref().ok()?.target) {
-            Some(target) => live.routes.find(&target),
-            None => live.routes.numbered(admission.derived.route?),
-        };
-        route.filter(|it| it.gateway.is_some()).map(|it| it.name.as_str())
-    }
-
     /// Whether the request is an admitted write.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Self::Request { admission: Admission { outcome: Ok(it), .. }, .. } if it.target.is_write())
@@ -270,6 +261,21 @@ impl Pipeline {
         *screened = Screened { payer: screened.payer.take(), ..large };
         // The node's own limit has another message.
         screened.body_limit.take_if(|limit| limit.max >= live.body_max);
+    }
+
+    /// [LIM-16] Returns the name of the peer, or of the route to an outside service, that `origin` is for.
+    pub(crate) fn outside_route(
+        &self,
+        live: &LiveConfig,
+        credentials: &Credentials,
+        origin: &Layer,
+    ) -> Option<String> {
+        let is_served = credentials.peer.is_some();
+        if !is_served && let Some(target) = ForwardedTarget::of(origin) {
+            return Some(self.iam.peers.get(&target.peer)?.route_name());
+        }
+        let route = live.routes.find(&withhold::resolved_target(live, origin, is_served)?)?;
+        route.gateway.is_some().then(|| route.name.clone())
     }
 
     /// Responds to an evaluated request, once it is complete or rejected.

@@ -6,7 +6,8 @@ use cmtp_client::{Answer, ChunkVerdict, Request, Streaming};
 use cmtp_codec::{Field, Fqmn, ProcessVerdict, PublicKey, Verdict};
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, binding};
 use cmtp_tests::mesh::{Counter, Flow, Mesh, shape};
-use cmtp_tests::{OutputExt, until};
+use cmtp_tests::{Node, OutputExt, until};
+use futures::future::join_all;
 
 #[tokio::test]
 async fn both_nodes_attest_a_forwarded_call() {
@@ -52,7 +53,7 @@ async fn a_target_takes_one_hop_and_has_one_spelling() {
     let config = format!(
         "[names]\n\"far.mcom\" = \"0xP:{shop}:0xS:echo\"\n\"own.mcom\" = \"0xI:node:status\"\n\"near.mcom\" = \"0xS:echo\"\n"
     );
-    let mesh = Mesh::of(cmtp_tests::Node::start(&config), cmtp_tests::Node::start(&config)).await;
+    let mesh = Mesh::of(Node::start(&config), Node::start(&config)).await;
     let local = mesh.send(Request::new(Fqmn::parse("0xR:far.mcom").unwrap())).await;
     assert_eq!(shape(&local), "origin admit resolve:403");
     for (name, end) in
@@ -140,6 +141,37 @@ async fn routes_and_consumer_groups_are_closed_to_peers() {
     let ack = mesh.request("0xEW:orders:billing").field(Field::new("verb", "ack").unwrap());
     for request in [member, ack] {
         assert_eq!(mesh.send(request).await.status(), Status::NOT_IMPLEMENTED);
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_api_of_a_peer_leaves_the_memory_for_bodies_to_others() {
+    // [LIM-16]
+    const LIMITS: &str = "[limits]\nbody-memory-max = 2000000\n";
+    let body = "x".repeat(95_000);
+    for (of_shop, of_bank) in [(LIMITS, ""), ("", LIMITS)] {
+        let counter = Counter::start();
+        let bank = Node::start(&format!("{}{of_bank}", counter.routes("peers = true")));
+        let mesh = Mesh::of(Node::start(of_shop), bank).await;
+        counter.hold(true);
+        let send_after = async |count: u64, request: Request| {
+            until("the earlier writes arrive", async || counter.count(&body) >= count).await;
+            mesh.send(request.body(body.clone())).await
+        };
+        // Together, these exceed the address's share of the node.
+        let stalled = (0..12).map(|count: u64| send_after(count.min(5), mesh.request("0xSW:pay")));
+        let healthy = async {
+            let echo = if of_shop.is_empty() {
+                mesh.request("0xS:echo")
+            } else {
+                super::local("0xS:echo")
+            };
+            assert!(send_after(6, echo).await.is_success());
+            // Five fit in the address's share of the route. One may exceed that, and one the route's share.
+            assert!(counter.count(&body) <= 7, "{}", counter.count(&body));
+            counter.hold(false);
+        };
+        tokio::join!(join_all(stalled), healthy);
     }
 }
 

@@ -169,6 +169,11 @@ impl Peers {
 }
 
 impl Peer {
+    /// [LIM-16] Returns the name of the peer's share of the node.
+    pub(crate) fn route_name(&self) -> String {
+        format!("the peer {}", self.settings.name)
+    }
+
     fn new(settings: &PeerSettings) -> Result<Arc<Self>, PeerError> {
         let policies =
             Policies::of(&settings.policy_files()?).map_err(|it| invalid(settings, it))?;

@@ -48,9 +48,8 @@ pub(super) async fn forward(
     let origin = exchange.response.origin;
     let target = ForwardedTarget::of(origin).ok_or(Fault::Internal)?;
     let destination = destination(exchange, &mut targets, &target).await;
-    let destination = destination.and_then(|it| {
-        exchange.share.enter_route(&format!("the peer {}", it.peer.settings.name)).map(|()| it)
-    });
+    let destination =
+        destination.and_then(|it| exchange.share.enter_route(&it.peer.route_name()).map(|()| it));
     if destination.is_err() {
         exchange.withhold_undispatched_body();
     } else if claimed.is_none() {

@@ -47,7 +47,7 @@ pub(super) fn of_failed(live: &LiveConfig, origin: &Layer, is_served: bool) -> W
 }
 
 /// Returns the target after names are resolved, if it is valid.
-fn resolved_target(live: &LiveConfig, origin: &Layer, is_served: bool) -> Option<Fqmn> {
+pub(super) fn resolved_target(live: &LiveConfig, origin: &Layer, is_served: bool) -> Option<Fqmn> {
     let target = match is_served {
         true => ForwardedTarget::of(origin)?.inner,
         false => Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?,

@@ -158,17 +158,15 @@ impl<'a, 'n> Incoming<'a, 'n> {
         std::mem::take(&mut self.reader).with_input()
     }
 
-    /// [MSH-9] Reads a whole request on a link.
+    /// [MSH-9] Reads the rest of a request on a link.
     /// Also returns [`Self::is_first_attempt`].
     pub(crate) async fn read_forwarded(
         mut self,
     ) -> Result<([Layer; FORWARDED_LAYERS], bool), Fault> {
-        self.read_head().await?;
-        while self.take_frame()? || self.read().await? {
-            // A forwarder knows the limit from SETTINGS.
-            if self.body_length > self.body_max {
-                return Err(DecodeErrorKind::LimitExceeded.into());
-            }
+        while self.body_length <= self.body_max && (self.take_frame()? || self.read().await?) {}
+        // A forwarder knows the limit from SETTINGS.
+        if self.body_length > self.body_max {
+            return Err(DecodeErrorKind::LimitExceeded.into());
         }
         self.assembler.finish()?;
         let layer = |link| match link {

@@ -101,8 +101,15 @@ async fn respond<'n>(
         }
         // Boxed, so that this path does not enlarge every request's future.
         return Box::pin(async {
-            let (layers, is_first) =
-                Incoming::new(recv, limits, live.body_max, state, share).read_forwarded().await?;
+            let mut request = Incoming::new(recv, limits, live.body_max, state, share);
+            request.read_head().await?;
+            if request.has_body_above(SMALL_BODY_MAX).await?
+                && let Some(route) =
+                    pipeline.outside_route(&live, credentials, request.head()?.origin)
+            {
+                request.share.count_body_for(&route);
+            }
+            let (layers, is_first) = request.read_forwarded().await?;
             let live = if arrived.elapsed() > limits.body_timeout { pipeline.live() } else { live };
             pipeline.respond_to_peer(&live, credentials, share, &layers, is_first, outlet).await
         })
@@ -137,8 +144,9 @@ async fn respond<'n>(
         let is_open = !verdict.is_rejected() && verdict.body_max().is_none();
         if is_open && request.has_body_above(SMALL_BODY_MAX).await? {
             pipeline.evaluate_large(&live, credentials, request.head()?.origin, &mut verdict);
-            if let Some(route) = verdict.outside_route(&live) {
-                request.share.count_body_for(route);
+            if let Some(route) = pipeline.outside_route(&live, credentials, request.head()?.origin)
+            {
+                request.share.count_body_for(&route);
             }
         }
         if let Some(body_max) = verdict.body_max() {
