@@ -183,15 +183,13 @@ class Guides(Page):
         route = next(text for language, text in fenced("quic/nats-services.md") if language == "toml" and "streams" in text)
         shell.write("cmtpd.toml", route)
         shell.save("quic/nats-services.md", "async def invoice", "invoice.py")
-        shell.save("quic/nats-services.md", "async def watch", "watch.py")
         shell.write("main.py", STREAMING_SHOP)
-        shell.type("cat invoice.py watch.py main.py >shop.py && head -c 1500000 /dev/urandom >invoice.pdf")
+        shell.type("cat invoice.py main.py >shop.py && head -c 1500000 /dev/urandom >invoice.pdf")
         shell.start("nats-server", "Server is ready")
         shell.start("python3 -u shop.py", "is ready")
         shell.start("cmtpd serve --config cmtpd.toml --bus nats://127.0.0.1:4222 --https localhost:8443")
         curl = f"curl -fsS --cacert ~/.local/share/cmtpd/certificates/localhost.pem -H 'x-api-key: {shell.value('cmtpd api-key add acme')}'"
         shell.type(f"{curl} https://localhost:8443/orders/invoice | cmp - invoice.pdf")
-        shell.start(f"{curl} -N -H 'accept: text/event-stream' https://localhost:8443/orders/watch", "data: shipped")
 
     def test_nodejs(self):
         shell = self.shell()
@@ -282,12 +280,9 @@ async def main():
     global nc
     nc = await nats.connect()
     await nc.subscribe("shop.orders.invoice", cb=invoice)
-    await nc.subscribe("shop.orders.watch", cb=watch)
     await nc.flush()
     print("shop is ready")
-    while True:
-        await nc.publish("events." + b"api_key/acme".hex(), b"shipped")
-        await asyncio.sleep(0.1)
+    await asyncio.Event().wait()
 
 asyncio.run(main())
 """

@@ -18,10 +18,10 @@ CALLS = [r'\.(?:run|repeat|save)\("(\S+\.md)", "(.+?)"', r"blocks\.py (\S+\.md) 
 # Tests that read a page themselves: the page, a text of each block, and the test's file in tests/tests.
 ELSEWHERE = [
     ("quic/browser.md", ["examples/web", "http.server", "policy allow", "cmtp verify", "import { connect"], "../interop/web/guide.test.mjs"),
-    ("quic/nats-system.md", ["call.Via + subject", "s.orders[key] == nil", "key not in reserved"], "readme.rs"),
-    ("quic/nodejs.md", ["requireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
+    ("quic/nats-system.md", ["call.Via + subject"], "readme.rs"),
+    ("quic/nodejs.md", ["requireCaller", "@node.example"], "sdk.rs"),
     ("gateway/own-credentials.md", ["def name_user"], "apps/django_server.py"),
-    ("quic/python.md", ["RequireCaller", "@node.example", "node.subscribe"], "sdk.rs"),
+    ("quic/python.md", ["RequireCaller", "@node.example"], "sdk.rs"),
     ("operations/scaling.md", ["cmtp login"], "../interop/fleet/test_signed.py"),
 ]
 

@@ -36,14 +36,12 @@ class Micro(unittest.TestCase):
         self.follow_guide()
 
     def test_micro_nodejs(self):
-        self.shell.type(f"ln -s {os.environ['NODE_PATH']} .")
-        self.shell.save("quic/nats-services.md", "client.services.add", "shop.mjs")
-        self.follow_guide(lambda: self.shell.run("quic/nats-services.md", "node shop.mjs", serves={"node": "is ready"}))
+        self.shell.type(f"ln -s {os.environ['NODE_PATH']} . && cp {ROOT}/tests/interop/nats-micro/shop.mjs .")
+        self.follow_guide(lambda: self.shell.start("node shop.mjs", "is ready"))
 
     def test_micro_go(self):
-        self.shell.type(f"cp {ROOT}/tests/interop/nats-micro/go.* . && export GOMODCACHE={os.environ['CMTP_APPS']}/nats-micro")
-        self.shell.save("quic/nats-services.md", "package main", "shop.go")
-        self.follow_guide(lambda: self.shell.run("quic/nats-services.md", "go run", serves={"go run": "is ready"}))
+        self.shell.type(f"cp {ROOT}/tests/interop/nats-micro/{{go.*,shop.go}} . && export GOMODCACHE={os.environ['CMTP_APPS']}/nats-micro")
+        self.follow_guide(lambda: self.shell.start("go run shop.go", "is ready"))
 
     def follow_guide(self, start_service=None):
         """Types the guide's commands. `start_service` replaces the command that starts the Python service."""

@@ -20,11 +20,8 @@ UNTESTED = [
     ("operations/deployment.md", "podman", "It needs a container engine and Docker Hub."),
     ("identity/irma.md", "go install", "It needs the internet. tests/install builds the same version."),
     ("identity/irma.md", "scheme download", "It needs the scheme's server on the internet."),
-    ("quic/nats-services.md", "npm install", "It needs the internet. tests/install fetches a pinned version."),
-    ("quic/nats-services.md", "go mod tidy", "It needs the internet. tests/install fetches a pinned version."),
     ("quic/nodejs.md", "cmtp-server/packaging/build", "The suite packages builds the package, and then runs the block."),
     ("quic/rust-client.md", "Client::from_home", "It has no main function. The page runs the example `call`, which is like it."),
-    ("quic/tunnel.md", "--acme", "It needs Let's Encrypt."),
     ("quic/tunnel.md", "HTTPS_PROXY=", "It needs a proxy. The suite tunnel-proxies makes this call through Squid."),
     ("operations/nats.md", "nats stream edit", "The tests do not install the NATS command line."),
 ]

@@ -95,7 +95,8 @@ impl Guide {
     }
 
     fn policy(&self) -> String {
-        self.blocks("cedar").concat().replace("did:key:z6Mk…", &self.home.did)
+        let principal = format!(r#"principal == Persona::"{}""#, self.home.did);
+        format!(r#"permit ({principal}, action, resource in Fqmn::"0xS:orders");"#)
     }
 
     /// Starts the block with the service, and runs the others as one program.
@@ -124,12 +125,10 @@ impl Guide {
             TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).ok()
         });
         let output = stdout_of(self.interpreter(folder.path()).arg(client));
-        assert_eq!(output, format!("{}\n200\npaid\n", self.home.did));
-        for (file, asked) in [("hi.cmtp", None), ("7.cmtp", Some("orders/v1/orders/7"))] {
-            let mut verify = self.home.command();
-            verify.args(["verify", "--pin", &node.did]).arg(folder.path().join(file));
-            stdout_of(verify.args(asked.map(|it| format!("--asked={it}"))));
-        }
+        assert_eq!(output, format!("{}\n200\n", self.home.did));
+        let mut verify = self.home.command();
+        verify.args(["verify", "--pin", &node.did, "--asked=orders/v1/orders/7"]);
+        stdout_of(verify.arg(folder.path().join("7.cmtp")));
     }
 
     fn interpreter(&self, folder: &Path) -> Command {

@@ -1,4 +1,4 @@
-// Pins the libraries of the Go service in docs/quic/nats-services.md.
+// Pins the libraries of shop.go.
 module shop
 
 go 1.26.0

@@ -28,7 +28,7 @@ const url = `cmtp://${first.did}@${[...members.values()].map((it) => it.address)
 await identity();
 
 test("the README's examples run against a cluster", async () => {
-  await runExamples(url, await first.cmtpd("keys", "jwks"));
+  await runExamples(url);
 });
 
 test("calls and a subscription continue when the leader stops", async () => {

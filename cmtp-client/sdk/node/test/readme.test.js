@@ -5,5 +5,5 @@ import { identity, install, Server } from "./world.js";
 
 test("the README's examples run against a node", async () => {
   const [server] = await Promise.all([new Server("node", await routes()).start(), identity(), install()]);
-  await runExamples(server.url, await server.cmtpd("keys", "jwks"));
+  await runExamples(server.url);
 });
