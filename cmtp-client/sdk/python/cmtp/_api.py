@@ -25,7 +25,7 @@ class ApiProof:
 
     @property
     def path(self) -> Path:
-        """The stored file. It is removed when the directory reaches its limits."""
+        """The stored file."""
         return self._native.path
 
     def read(self) -> bytes:
