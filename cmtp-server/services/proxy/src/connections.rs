@@ -26,6 +26,7 @@ use crate::metrics::UpstreamMetrics;
 use crate::pool::{Attempt, FailedAttempt, Sent, Upstream};
 use crate::protocol::{Protocol, fits_http2};
 use crate::server::{HttpRequest, Sender, Server};
+use crate::tls::OTHER_PROTOCOL;
 use crate::upload::PendingSuccess;
 
 /// The upstreams of one service.
@@ -172,8 +173,11 @@ impl Connections {
             }
             // [HTP-36] A read that was sent is repeated at most once, on a new connection.
             let was_sent = !last.is_unsent();
+            // [HTP-56] A request that only prefers HTTP/1.1 gets HTTP/2 from a server without it.
+            let prefers_http1 = protocol != options.protocol;
+            let needs_http2 = prefers_http1 && upstream.server.fallback.is_impossible();
             let attempt = Attempt {
-                protocol,
+                protocol: if needs_http2 { Protocol::Http2 } else { protocol },
                 is_repeatable: options.is_repeatable && !was_sent,
                 needs_new_connection: was_sent || is_duplex,
                 connect_timeout: CONNECT_TIMEOUT.min(half()),
@@ -215,7 +219,13 @@ impl Connections {
                     if falls_back {
                         protocol = Protocol::Http1;
                     }
-                    if was_idle || falls_back {
+                    let lacks_http1 = prefers_http1
+                        && !needs_http2
+                        && failure == HttpFailure::Tls(OTHER_PROTOCOL);
+                    if lacks_http1 {
+                        upstream.server.fallback.abandon();
+                    }
+                    if was_idle || falls_back || lacks_http1 {
                         untried.push_front(upstream);
                     } else {
                         tried.push(upstream);

@@ -20,12 +20,12 @@ pub(super) enum Protocol {
     Negotiated,
 }
 
-/// Remembers that a server needs HTTP/1.1, although it selects HTTP/2.
+/// Remembers that a server needs HTTP/1.1 although it selects HTTP/2, or that it has no HTTP/1.1.
 pub(super) struct Fallback {
     /// The server's name, for the log.
     upstream: String,
     is_needed: AtomicBool,
-    /// Whether the server has rejected HTTP/1.1 since.
+    /// Whether the server has rejected HTTP/1.1 in a handshake.
     is_impossible: AtomicBool,
 }
 
@@ -69,12 +69,15 @@ impl Fallback {
 
     /// Returns the part of `protocol` that works with the server.
     pub(super) fn narrow(&self, protocol: Protocol) -> Protocol {
-        let is_active =
-            self.is_needed.load(Ordering::Relaxed) && !self.is_impossible.load(Ordering::Relaxed);
+        let is_active = self.is_needed.load(Ordering::Relaxed) && !self.is_impossible();
         match protocol {
             Protocol::Negotiated if is_active => Protocol::Http1,
             other => other,
         }
+    }
+
+    pub(super) fn is_impossible(&self) -> bool {
+        self.is_impossible.load(Ordering::Relaxed)
     }
 
     /// [HTP-57] Returns to HTTP/2 for good, because the server has rejected HTTP/1.1 in a handshake.
@@ -82,7 +85,7 @@ impl Fallback {
         if !self.is_impossible.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 upstream = self.upstream,
-                "the service has no HTTP/1.1, so it gets HTTP/2 again; set http2 = true in its route"
+                "the service has no HTTP/1.1, so it gets only HTTP/2; set http2 = true in its route"
             );
         }
     }
@@ -94,7 +97,7 @@ impl Fallback {
         let reason = error.reason()?;
         let is_invalid = error.is_library() && reason != Reason::NO_ERROR;
         let needs_http1 = reason == Reason::HTTP_1_1_REQUIRED || is_invalid;
-        if !needs_http1 || self.is_impossible.load(Ordering::Relaxed) {
+        if !needs_http1 || self.is_impossible() {
             return None;
         }
         if !self.is_needed.swap(true, Ordering::Relaxed) {

@@ -149,6 +149,21 @@ fn an_invalid_response_does_not_cut_off_a_server_without_http1() {
 }
 
 #[test]
+fn a_server_without_http1_gets_long_requests_over_http2() {
+    // [HTP-56]
+    let apis = Apis::start(&[("http2", "")]);
+    let door = apis.door(0);
+    let post = || Call::new("POST /counted");
+    let long = "a".repeat(65_536);
+    let calls = [post().body(long.as_str()), post().header("x-long", &long[..5000]), post()];
+    for (runs, call) in (1..=3_u8).zip(calls) {
+        let response = call.to(&door);
+        assert_eq!(response.text(), "2.0");
+        assert_eq!(response.header("x-runs"), runs.to_string());
+    }
+}
+
+#[test]
 fn the_limits_of_an_http2_server_cost_no_call() {
     // [HTP-9] [HTP-29]
     let apis = Apis::start(&[("both", ""), ("closing", "")]);
