@@ -84,9 +84,10 @@ impl HttpFailure {
             Self::Tls(cause) => {
                 end(CallEnd::Undelivered, &format!("TLS to the service failed: {cause}"))
             }
-            Self::Lost => {
-                end(CallEnd::Lost, "the service closed the connection before it responded")
-            }
+            Self::Lost => end(
+                CallEnd::Lost,
+                "the service closed the connection or reset the stream before it responded",
+            ),
             Self::NeedsHttp1 => end(
                 CallEnd::Lost,
                 "the service offers HTTP/2 but needs HTTP/1.1, which later calls use; its route needs http2 = false",
