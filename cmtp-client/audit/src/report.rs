@@ -209,7 +209,7 @@ fn counted(kind: GapKind, number: u64) -> String {
         GapKind::Pruned => count(number, "pruned entry", "pruned entries"),
         GapKind::OldVersion => format!("{number} old {}", noun(number, "version")),
         GapKind::Unexplained => calls("stripped"),
-        GapKind::Withheld => calls("partly withheld"),
+        GapKind::Withheld => calls("partly stored"),
         _ => calls(kind.kind()),
     }
 }

@@ -168,7 +168,7 @@ async fn the_withheld_paths_of_an_ancestor_explain_what_an_inner_call_lacks() {
     payment.reply("").await;
     outer.await.unwrap();
     let verdict = system.audit(&Home::empty(), "verify DATA --pin DID").succeeded().out();
-    assert_has(&verdict, &["except for 2 partly withheld calls"]);
+    assert_has(&verdict, &["except for 2 partly stored calls"]);
 }
 
 /// [INR-31] [INR-33] [INR-34]
