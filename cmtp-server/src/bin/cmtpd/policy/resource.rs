@@ -138,7 +138,7 @@ pub(super) fn incomplete_warning(target: &Fqmn, allows_writes: bool) -> Option<S
     {
         let (_, followed) = target.target().split_once(':')?;
         return Some(format!(
-            "following these changes also needs read access to {followed}; allow that too"
+            "following these changes also needs read access to {followed}; allow that unless a policy already does"
         ));
     }
     // [PRC-8] No write goes through a name.
