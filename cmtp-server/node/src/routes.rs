@@ -69,6 +69,12 @@ impl RouteServices {
             };
             table.extend(Route::configured(route, config, service));
         }
+        for route in config.routes.iter().filter(|it| starves_subscribers(it, config)) {
+            tracing::warn!(
+                route = %route.target,
+                "events go only to this route's service, so the channel's subscribers get none"
+            );
+        }
         for (target, service) in local.targets() {
             table.push(built_in(target, service.clone(), config.journal.mode, config, local)?);
         }
@@ -149,6 +155,14 @@ impl RouteServices {
         };
         Ok(service)
     }
+}
+
+/// Returns whether `route` takes a channel's events away, and no route does the same for its subscribers.
+fn starves_subscribers(route: &RouteConfig, config: &Config) -> bool {
+    route.serves_writes
+        && route.target.to_string().starts_with("0xE:")
+        && !matches!(route.service(), Destination::Local(name) if name == "channels")
+        && !config.routes.iter().any(|it| !it.serves_writes && it.target == route.target)
 }
 
 /// Checks that this machine has what the configured routes need, without connecting to anything.
@@ -303,3 +317,26 @@ impl RouteError {
 const ERASE: &str = "0xIW:erase";
 /// The write form of [`binding::SESSION_PATTERN`].
 const SESSION_WRITES: &str = "0xIW:session:*";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_a_route_that_leaves_subscribers_without_events() {
+        let service = "http://127.0.0.1:1";
+        for (targets, to, expected) in [
+            ("0xEW:alarms", service, true),
+            ("0xEW:alarms 0xE:news", service, true),
+            ("0xEW:alarms 0xE:alarms", service, false),
+            ("0xEW:alarms", "local:channels", false),
+            ("0xSW:alarms", service, false),
+        ] {
+            let route = |target| format!("[[route]]\ntarget = '{target}'\nto = '{to}'\n");
+            let text = Vec::from_iter(targets.split(' ').map(route)).concat();
+            let config = Config::from_toml(&text).unwrap();
+            let is_found = config.routes.iter().any(|it| starves_subscribers(it, &config));
+            assert_eq!(is_found, expected, "{text}");
+        }
+    }
+}
