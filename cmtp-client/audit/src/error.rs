@@ -93,6 +93,15 @@ pub enum AuditError {
         /// The file.
         path: PathBuf,
     },
+    /// A restored node has not yet repeated the erasures since its backup.
+    #[error(
+        "{}: calls that were erased since the backup stay readable until the restored node starts; start it first",
+        data.display()
+    )]
+    ErasuresWait {
+        /// The data directory.
+        data: PathBuf,
+    },
     /// A policy set can't be loaded.
     #[error(
         "{0}; --policies takes a directory of .cedar files, a directory of such directories, or the word journal"

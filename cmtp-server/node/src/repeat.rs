@@ -11,6 +11,7 @@ use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::session::{Message, Random};
 use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
 use cmtp_codec::{Digest, Entry, PublicKey};
+use cmtp_journal::removals::NAME as FILE;
 use cmtp_server_builtin::evidence::erase::EraseError;
 use cmtp_server_core::access::sessions::Revoked;
 use cmtp_server_core::config::user_ids;
@@ -194,5 +195,4 @@ fn narrowing(team: &Team, entry: TeamEntry) -> Option<(PublicKey, Change)> {
     }
 }
 
-const FILE: &str = "removals-to-repeat";
 const ALL_SESSIONS: &str = "all";

@@ -19,6 +19,7 @@ mod open_messages;
 mod outline;
 mod period;
 mod reader;
+pub mod removals;
 mod segment;
 mod wal;
 
