@@ -226,6 +226,18 @@ fn no_keys_are_exported_until_a_restored_node_has_repeated_its_erasures() {
 }
 
 #[test]
+fn a_backup_warns_of_invalid_policies() {
+    let (node, home) = (Node::start(""), Home::new());
+    let warning_of = |name: &str| node.cmtpd(&["backup", path(&home.file(name))]).succeeded().err();
+    assert!(!warning_of("sound").contains("invalid policies"));
+    let policies = node.data().join("policies");
+    fs::create_dir_all(&policies).unwrap();
+    fs::write(policies.join("broken.cedar"), "permit(").unwrap();
+    let warning = warning_of("broken");
+    assert!(warning.contains("invalid policies") && warning.contains("broken.cedar"), "{warning}");
+}
+
+#[test]
 fn prove_works_across_a_restore() {
     // [LOG-8] [LOG-11]
     let mut fixture = Fixture::start(FAST_LOG);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use cmtp_client::policy::Policies;
 use cmtp_server_node::backup::BackedUp;
 use cmtp_server_ops::cluster::backup::back_up;
 use cmtp_server_store::api_keys::ApiKeyFile;
@@ -52,7 +53,8 @@ impl Backup {
         // Fails if there is no node, instead of creating one.
         self.data.journal()?;
         let directory = self.data.directory()?;
-        let policies = self.data.policies()?;
+        let config = self.data.config()?;
+        let policies = config.policy_folder();
         let is_provided =
             owner::provide(&self.to).with_context(|| self.to.display().to_string())?;
         let backed_up = back_up(&directory, &owner::reach(&self.to));
@@ -73,6 +75,12 @@ impl Backup {
         } = backed_up?;
         if let Err(error) = ApiKeyFile::all_in_node(&directory) {
             note(format_args!("warning: the backup has no usable copy of some API keys: {error}"));
+        }
+        if policies.starts_with(&directory)
+            && policies.is_dir()
+            && let Err(error) = owner::in_policy_folder(&config, || Policies::load(&policies))
+        {
+            note(format_args!("warning: the backup has invalid policies: {error}"));
         }
         let megabytes = bytes.div_ceil(1_000_000);
         let mut lines = vec![
