@@ -89,6 +89,15 @@ class Stopped(Fleet):
         node.start()
         self.wait_for_problems()
 
+    def test_an_erasure_warns_of_calls_that_are_dated_after_its_period(self):
+        # [JRN-8] To a command whose clock is behind, the journal is ahead.
+        [node] = self.start(1)
+        node.call(self.ada, b"private")
+        node.stop()
+        for period, warns in ([], False), (["--until", "0s"], True):
+            done = self.fleet("erase", "--text", "private", "--dry-run", *period, environment=self.clock("-10m"))
+            self.assertEqual("has been ahead" in done.stderr, warns, done.both)
+
     def test_status_names_a_rolled_back_node_and_ignores_its_own_clock(self):
         [node] = self.start(1)
         self.wait_for_problems()

@@ -9,7 +9,7 @@ use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server_node::fleet::{Found, Order, OrderFilter, OrderSearch, Pace};
-use cmtp_server_store::clock::micros;
+use cmtp_server_store::clock::{self, micros};
 use cmtp_server_store::journal::JournalEntry;
 use cmtp_view::printable;
 use serde::Serialize;
@@ -263,6 +263,13 @@ impl Fleet {
         plan.drop_erased_from_kept();
         plan.last_times.push((listed.did, last_time));
         let name = &listed.name;
+        // [JRN-8]
+        if clock::is_in_future(last_time) && !filter.overlaps(last_time, last_time) {
+            let time = clock::text_of(last_time).unwrap_or_default();
+            plan.warnings.push(format!(
+                "the clock of {name} has been ahead, so calls of this period may be dated {time}, and are then not selected"
+            ));
+        }
         if !is_whole {
             plan.warnings.push(format!(
                 "the archive of {name} (node {node}) is incomplete, so this list may lack calls, and calls without a name may remain; run `cmtp audit verify`"
