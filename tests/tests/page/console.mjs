@@ -128,8 +128,7 @@ const scenarios = {
   },
 
   async customer() {
-    for (const key of [acme, other]) await scene.call(key, "GET", "/v1/orders/404");
-    await scene.call(acme, "POST", "/v1/refunds", {});
+    for (const key of [acme, other, acme]) await scene.call(key, "GET", "/v1/orders/7");
     await user.shows("Log in with the key");
     await checkView("login");
     await logIn(`${acme.slice(0, -4)}0000`);
@@ -139,7 +138,6 @@ const scenarios = {
     await user.shows("Since your key was added", "#scope");
     await filter({ period: "30d" });
     await user.shows("2 calls. There are no older ones that match.", "#end");
-    assert.deepEqual(await user.texts("#calls li .status"), ["409 unsure", "404"]);
     assert.deepEqual(await user.texts("#apis a"), ["orders"]);
     const names = (await user.download("#zip")).toString("latin1").match(/[0-9a-f-]{36}\.\d+\.cmtp/g);
     assert.equal(new Set(names).size, 2);

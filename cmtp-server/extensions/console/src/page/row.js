@@ -60,7 +60,7 @@ function status({ status, outcome }) {
   // A write that began well has an unknown outcome only if its stream was cut.
   const isCut = outcome === "cut" || (outcome === "outcome-unknown" && status !== null && status < 400);
   const tone = outcome === "open" || status === null ? "plain" : status >= 500 ? "bad" : status >= 400 || isCut ? "open" : "good";
-  if (outcome === "outcome-unknown" && status !== null && status >= 400) return make("span", { className: "result", title: "The API may have carried out this request." }, make("span", { className: `status ${tone}` }, `${status} unsure`));
+  if (outcome === "outcome-unknown" && tone === "bad") return make("span", { className: "result", title: "The API may have carried out this request." }, make("span", { className: "status bad" }, `${status} unsure`));
   const text = outcome === "open" ? "Open" : `${status ?? ""}${isCut ? " cut" : ""}`;
   return make("span", { className: "result" }, make("span", { className: `status ${tone}` }, text));
 }
