@@ -97,10 +97,13 @@ def direct(servers, bus):
 
 @pytest.fixture(scope="session")
 def behind_nginx(servers, bus):
-    """The node and the nginx of docs/quic/tunnel.md."""
+    """The node and the nginx of docs/gateway/existing-proxy.md, with tunnels and the sample shop."""
     address, host = f"{ADDRESSES['front']}:443", f"front.{DOMAIN}"
-    blocks = dict(fenced("quic/tunnel.md"))
+    blocks = dict(fenced("gateway/existing-proxy.md"))
     for old, new in {
+        "http://127.0.0.1:8080": "nats:shop",
+        'auth = "api"\n': "",
+        "[https]": "[https]\ntunnel = true",
         "shop.example.com": host,
         "listen 443": f"listen {address}",
         "/etc/ssl/shop/chain.pem": servers.authority.certificate,
