@@ -65,7 +65,6 @@ pages! {
     quic_rust_client: "docs/quic/rust-client.md",
     quic_tunnel: "docs/quic/tunnel.md",
     reference_did_web: "docs/reference/did-web.md",
-    reference_door: "docs/reference/door.md",
     reference_target_routes: "docs/reference/target-routes.md",
     reference_teams: "docs/reference/teams.md",
     services_consumer_groups: "docs/services/consumer-groups.md",
