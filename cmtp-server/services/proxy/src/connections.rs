@@ -156,6 +156,7 @@ impl Connections {
         let mut last = HttpFailure::Unreachable;
         let mut tried = Vec::new();
         let mut has_looked_up = false;
+        let mut has_switched = false;
         let untried_now = |tried: &[Arc<Upstream>]| {
             let is_untried = |new: &Arc<Upstream>| {
                 !new.is_retired() && !tried.iter().any(|it| Arc::ptr_eq(it, new))
@@ -214,20 +215,28 @@ impl Connections {
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
                 Err(FailedAttempt { failure, retry, was_idle, falls_back }) => {
+                    let lacks_version = prefers_http1
+                        && matches!(
+                            failure,
+                            HttpFailure::Tls(OTHER_PROTOCOL) | HttpFailure::NotHttp2
+                        );
+                    match (lacks_version, needs_http2) {
+                        (true, true) => upstream.server.fallback.allow_again(),
+                        (true, false) => upstream.server.fallback.abandon(),
+                        (false, _) => {}
+                    }
                     request = *retry.ok_or(failure)?;
                     last = if was_sent { last } else { failure };
                     if falls_back {
                         protocol = Protocol::Http1;
                     }
-                    let lacks_http1 = prefers_http1
-                        && !needs_http2
-                        && failure == HttpFailure::Tls(OTHER_PROTOCOL);
-                    if lacks_http1 {
-                        upstream.server.fallback.abandon();
-                    }
-                    if was_idle || falls_back || lacks_http1 {
+                    // A server may reject both versions.
+                    let switches = lacks_version && !has_switched;
+                    if was_idle || falls_back || switches {
+                        has_switched |= switches;
                         untried.push_front(upstream);
                     } else {
+                        has_switched = false;
                         tried.push(upstream);
                     }
                     // A restarted container may have a new address.

@@ -80,7 +80,7 @@ impl Fallback {
         self.is_impossible.load(Ordering::Relaxed)
     }
 
-    /// [HTP-57] Returns to HTTP/2 for good, because the server has rejected HTTP/1.1 in a handshake.
+    /// [HTP-57] Returns to HTTP/2, because the server has rejected HTTP/1.1 in a handshake.
     pub(super) fn abandon(&self) {
         if !self.is_impossible.swap(true, Ordering::Relaxed) {
             tracing::warn!(
@@ -88,6 +88,11 @@ impl Fallback {
                 "the service has no HTTP/1.1, so it gets only HTTP/2; set http2 = true in its route"
             );
         }
+    }
+
+    /// [HTP-56] Reverses [`Self::abandon`], because the server now rejects HTTP/2. Another may have replaced it.
+    pub(super) fn allow_again(&self) {
+        self.is_impossible.store(false, Ordering::Relaxed);
     }
 
     /// [HTP-57] Learns from an error on a negotiated HTTP/2 connection. If the server needs HTTP/1.1,

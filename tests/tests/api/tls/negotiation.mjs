@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import http from "node:http";
 import http2 from "node:http2";
 import https from "node:https";
+import net from "node:net";
 import tls from "node:tls";
 
 const [cert, key] = process.argv.slice(2, 4).map((file) => readFileSync(file));
@@ -65,11 +66,22 @@ function onlyHttp2() {
   });
 }
 
+// Has no HTTP/1.1, and rejects one request. Then a server with only the protocol `name` replaces it.
+function replaced(name) {
+  let current = http2.createSecureServer({ cert, key }, (request, response) => {
+    current = https.createServer({ cert, key, ALPNProtocols: [name] }, handler());
+    request.resume().on("end", () => response.writeHead(400, { "content-length": 3 }).end(request.httpVersion));
+  });
+  return net.createServer((socket) => current.emit("connection", socket));
+}
+
 const both = (options) => http2.createSecureServer({ cert, key, allowHTTP1: true, ...options }, handler());
 const kinds = {
   both: () => both({ settings: { maxConcurrentStreams: 1 } }),
   http1: () => https.createServer({ cert, key }, handler()),
   http2: onlyHttp2,
+  "http1-later": () => replaced("http/1.1"),
+  "neither-later": () => replaced("other"),
   mutual: () => both({ ca: cert, requestCert: true, rejectUnauthorized: true }),
   // nginx does this at a connection's 1,000th request.
   closing: () => both().on("stream", (stream) => stream.session.close()),

@@ -164,6 +164,22 @@ fn a_server_without_http1_gets_long_requests_over_http2() {
 }
 
 #[test]
+fn long_requests_return_to_http1_if_the_server_is_replaced() {
+    // [HTP-56]
+    let apis = Apis::start(&[("http1-later", ""), ("neither-later", "")]);
+    let long = "a".repeat(65_536);
+    let post = |door: &ApiDoor| Call::new("POST /counted").body(long.as_str()).to(door);
+    let doors = [apis.door(0), apis.door(1)];
+    for door in &doors {
+        assert_eq!(post(door).text(), "2.0");
+    }
+    let response = post(&doors[0]);
+    assert_eq!(response.text(), "1.1");
+    assert_eq!(response.header("x-runs"), "1");
+    assert!(post(&doors[1]).text().contains("does not offer this version"));
+}
+
+#[test]
 fn the_limits_of_an_http2_server_cost_no_call() {
     // [HTP-9] [HTP-29]
     let apis = Apis::start(&[("both", ""), ("closing", "")]);
