@@ -90,13 +90,27 @@ class Stopped(Fleet):
         self.wait_for_problems()
 
     def test_an_erasure_warns_of_calls_that_are_dated_after_its_period(self):
-        # [JRN-8] To a command whose clock is behind, the journal is ahead.
+        # [JRN-8]
         [node] = self.start(1)
+
+        def warns(*period, **options):
+            filters = "--text", "private", "--dry-run", *period
+            on_fleet = "the clock of api-0 has been ahead" in self.fleet("erase", *filters, **options).stderr
+            on_node = "the clock has been ahead" in node.cmtpd("erase", "--forget", "--this-node", *filters, **options).stderr
+            self.assertEqual(on_fleet, on_node, period)
+            return on_fleet
+
         node.call(self.ada, b"private")
         node.stop()
-        for period, warns in ([], False), (["--until", "0s"], True):
-            done = self.fleet("erase", "--text", "private", "--dry-run", *period, environment=self.clock("-10m"))
-            self.assertEqual("has been ahead" in done.stderr, warns, done.both)
+        # To a command whose clock is behind, the journal is ahead.
+        behind = self.clock("-10m")
+        self.assertFalse(warns(environment=behind))
+        self.assertTrue(warns("--until", "0s", environment=behind))
+        self.assertFalse(warns("--until", "5m"))
+        # The node's clock is set back. The command's clock has passed the date of the next call.
+        node.start(**behind).call(self.ada, b"private")
+        node.stop()
+        self.assertEqual([warns("--until", it) for it in ("1h", "5m", "0s")], [False, True, False])
 
     def test_status_names_a_rolled_back_node_and_ignores_its_own_clock(self):
         [node] = self.start(1)

@@ -1,6 +1,6 @@
 //! [RCP-15] Receipts that are dated much later than their messages.
 
-use cmtp_codec::Message;
+use cmtp_codec::{Link, Message, PublicKey};
 use cmtp_spec::{SECOND, limits};
 
 /// A message whose entry is dated much later than the node's last layer, and than all layers after that one.
@@ -16,11 +16,17 @@ pub struct Postdated {
 impl Postdated {
     /// Returns `None` if the times agree, or the message lacks one of them.
     pub fn of(message: &Message) -> Option<Self> {
-        let layers = message.links.get(1..)?;
-        let own = layers.iter().rposition(|it| it.actor() == message.seal.key)?;
+        Self::of_links(&message.links, message.seal.key, message.entry()?.time)
+    }
+
+    /// Like [`Self::of`], for a message's first `links` and the `time` of their entry. `node` is the node's layer key.
+    #[doc(hidden)]
+    pub fn of_links(links: &[Link], node: PublicKey, time: u64) -> Option<Self> {
+        let layers = links.get(1..)?;
+        let own = layers.iter().rposition(|it| it.actor() == node)?;
         // A service may add its own layers long after the node's last one.
-        let last = layers[own..].iter().map(|it| it.time()).max()?;
-        let seconds = message.entry()?.time.saturating_sub(last) / SECOND;
+        let last = layers[own..].iter().map(Link::time).max()?;
+        let seconds = time.saturating_sub(last) / SECOND;
         (seconds > limits::CLOCK_SKEW_MAX).then(|| Self { layer_time: layers[own].time() })
     }
 

@@ -26,6 +26,7 @@ use crate::erasure::names::Names;
 use crate::erasure::open::{self, OpenCall};
 use crate::erasure::options::CheckedOptions;
 use crate::erasure::permanent::describe_permanent;
+use crate::erasure::postdated::PostdatedCalls;
 use crate::erasure::subject::{Mention, Subject};
 use crate::erasure::targets::{Contracts, RecordedExchange, Stored};
 
@@ -60,8 +61,8 @@ pub struct Plan<'a> {
     pub(super) last_time: u64,
     /// The time from which a later plan may differ: that of the oldest message that has not ended, or else the last one.
     undecided_since: u64,
-    /// [JRN-8] The latest time outside the filters' period at which the journal dates a call that was made within it.
-    pub(super) postdated: Option<u64>,
+    /// [JRN-8] The calls that were made in the filters' period, but are dated after it.
+    pub(super) postdated: PostdatedCalls,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
     /// The number of messages without a final entry and of incomplete commits, which no plan can select.
@@ -124,7 +125,7 @@ impl<'a> Plan<'a> {
             last_erasure: None,
             last_time: 0,
             undecided_since: 0,
-            postdated: None,
+            postdated: PostdatedCalls::default(),
             unreadable: None,
             unfinished: 0,
             open_calls: Vec::new(),
@@ -173,8 +174,8 @@ impl<'a> Plan<'a> {
                 }
             }
             let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };
-            if subject.misses_by_date(message, entry.entry.time) {
-                plan.postdated = Some(entry.entry.time);
+            if let Some((filter, _)) = subject.filter() {
+                plan.postdated.push_message(filter, message, entry.entry.time);
             }
             let exchange = RecordedExchange::new(message);
             contracts.learn(&exchange);

@@ -5,10 +5,10 @@ use std::fmt;
 use std::path::Path;
 
 use cmtp_client_core::{Answer, Request};
-use cmtp_server_store::clock;
 use futures::future::LocalBoxFuture;
 
 use crate::erasure::error::{RequestError, WaitError};
+use crate::erasure::postdated::postdated_warning;
 
 /// The program that runs an erasure.
 pub trait Program {
@@ -48,7 +48,7 @@ pub enum Notice<'a> {
     ReplacedData(&'a Path),
     /// The warning about an archive that the node no longer uses.
     FormerArchive(&'a str),
-    /// [JRN-8] The journal has reached this time, which is in the future and outside the filters' period.
+    /// [JRN-8] Calls of the filters' period may be dated at this time, which is outside it.
     Postdated(u64),
     /// The filters do not cover reads that are in flight.
     ReadsInFlight,
@@ -79,11 +79,9 @@ impl fmt::Display for Notice<'_> {
                 path.display()
             ),
             Self::FormerArchive(warning) => write!(f, "warning: {warning}"),
-            Self::Postdated(time) => write!(
-                f,
-                "warning: the clock has been ahead, so calls of this period may be dated {}, and are then not selected",
-                clock::text_of(*time).unwrap_or_default()
-            ),
+            Self::Postdated(time) => {
+                write!(f, "warning: {}", postdated_warning("the clock", *time))
+            }
             Self::ReadsInFlight => f.write_str(
                 "a read that is still in flight has no entry yet, and is not covered; add --user to wait for \
                  that user's calls, or search again afterwards",

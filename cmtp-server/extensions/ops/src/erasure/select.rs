@@ -2,7 +2,6 @@
 
 use cmtp_codec::http::DoorUser;
 use cmtp_server_node::archive::ArchiveState;
-use cmtp_server_store::clock;
 use cmtp_server_store::journal::is_in_use;
 
 use crate::cluster;
@@ -72,10 +71,9 @@ impl Erasure<'_> {
             return Ok(Preview { plan: None, gap: None });
         };
         let mut plan = self.read_plan(subject, None)?;
-        let last = plan.last_time;
-        let is_outside = subject.filter().is_some_and(|(filter, _)| !filter.overlaps(last, last));
-        let is_ahead = is_outside && clock::is_in_future(last);
-        if let Some(time) = is_ahead.then_some(last).or(plan.postdated) {
+        if let Some((filter, _)) = subject.filter()
+            && let Some(time) = plan.postdated.date(filter, plan.last_time)
+        {
             self.program.notify(Notice::Postdated(time));
         }
         // [ERA-10] [CLU-48] A repair or another member may still have the message.

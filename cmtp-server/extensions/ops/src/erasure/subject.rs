@@ -9,7 +9,7 @@ use cmtp_codec::inner_calls::{outer_api, outer_caller};
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
-use cmtp_view::{Extent, HttpRequest, Postdated, SearchGap, TextSearch};
+use cmtp_view::{Extent, HttpRequest, SearchGap, TextSearch};
 use serde_json::Value;
 
 use crate::erasure::permanent::PersonName;
@@ -120,15 +120,6 @@ impl Subject {
     /// Returns the time before which no selected message begins.
     pub(super) fn since(&self) -> u64 {
         self.filter().and_then(|(filter, _)| filter.since).unwrap_or(0)
-    }
-
-    /// [JRN-8] Returns whether a message was made in the filters' period, but its entry's `time` is after it.
-    pub(super) fn misses_by_date(&self, message: &Message, time: u64) -> bool {
-        self.filter().is_some_and(|(filter, _)| {
-            let is_in_period = |time| filter.overlaps(time, time);
-            !is_in_period(time)
-                && Postdated::of(message).is_some_and(|it| is_in_period(it.layer_time))
-        })
     }
 
     /// Returns the filter and the API for a user whose calls to an API with its own credentials only a

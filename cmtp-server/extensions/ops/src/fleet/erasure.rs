@@ -9,12 +9,12 @@ use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server_node::fleet::{Found, Order, OrderFilter, OrderSearch, Pace};
-use cmtp_server_store::clock::{self, micros};
+use cmtp_server_store::clock::micros;
 use cmtp_server_store::journal::JournalEntry;
 use cmtp_view::printable;
 use serde::Serialize;
 
-use crate::erasure::{PersonName, masked_warning};
+use crate::erasure::{PersonName, PostdatedCalls, masked_warning, postdated_warning};
 use crate::fleet::{Fleet, FleetError, FleetKey, salt};
 
 /// The archived messages that an erasure selects.
@@ -240,11 +240,13 @@ impl Fleet {
         let mut search = OrderSearch::new(order, &filter).with_masked();
         let mut journal = Journal::of_archive(self.archive.node(listed.did), 0);
         let mut last_time = 0;
+        let mut postdated = PostdatedCalls::default();
         let is_whole = loop {
             match journal.read()? {
                 Next::Commit(commit) => {
                     for (index, record) in (commit.first..).zip(&commit.pieces) {
                         last_time = record.entry.time;
+                        postdated.push_record(&filter, index, record);
                         plan.add(node, search.push(index, record));
                         if person
                             .zip(JournalEntry::settings_of(record))
@@ -264,11 +266,8 @@ impl Fleet {
         plan.last_times.push((listed.did, last_time));
         let name = &listed.name;
         // [JRN-8]
-        if clock::is_in_future(last_time) && !filter.overlaps(last_time, last_time) {
-            let time = clock::text_of(last_time).unwrap_or_default();
-            plan.warnings.push(format!(
-                "the clock of {name} has been ahead, so calls of this period may be dated {time}, and are then not selected"
-            ));
+        if let Some(time) = postdated.date(&filter, last_time) {
+            plan.warnings.push(postdated_warning(&format!("the clock of {name}"), time));
         }
         if !is_whole {
             plan.warnings.push(format!(
