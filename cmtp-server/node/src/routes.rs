@@ -319,6 +319,7 @@ const ERASE: &str = "0xIW:erase";
 const SESSION_WRITES: &str = "0xIW:session:*";
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 
