@@ -44,6 +44,8 @@ pub(crate) enum Caller {
     Unsigned,
     /// `cmtp bench`, signing every request and verifying every response.
     Signed,
+    /// Writes to one target.
+    Write,
     /// Reads of all keys in rotation.
     Get,
     /// Writes to all keys in rotation.
@@ -215,6 +217,7 @@ impl Node {
         command.arg("--json");
         match caller {
             Caller::Signed => command.arg("--signed"),
+            Caller::Write => command.args([SAMPLE, "--write"]),
             Caller::Get => command.args([SAMPLE, &format!("--keys={KEYS}")]),
             Caller::Put => command.args([SAMPLE, &format!("--keys={KEYS}"), "--write"]),
             Caller::Light => command.args([SAMPLE, &format!("--connections={}", load.in_flight)]),
@@ -246,10 +249,12 @@ impl Node {
 fn config(service: Service, journal: Journal, stage: &Stage) -> anyhow::Result<String> {
     let route = match service {
         Service::Echo | Service::State | Service::Events => String::new(),
-        Service::Nats => format!(
-            "bus = \"nats={}\"\n[[route]]\ntarget = \"{TARGET}\"\nto = \"nats:{SUBJECT}\"\n",
-            stage.nats_service()?
-        ),
+        Service::Nats => {
+            let route =
+                |target| format!("[[route]]\ntarget = \"{target}\"\nto = \"nats:{SUBJECT}\"\n");
+            let routes = [TARGET, WRITE_TARGET].map(route).concat();
+            format!("bus = \"nats={}\"\n{routes}", stage.nats_service()?)
+        }
         Service::Api => {
             format!("[[route]]\napi = \"{API}\"\nto = \"http://{}\"\n", stage.http_service()?)
         }
@@ -262,6 +267,7 @@ fn config(service: Service, journal: Journal, stage: &Stage) -> anyhow::Result<S
 
 /// The target of the NATS service, and the prefix of the keys in State.
 const TARGET: &str = "0xS:0x001:bench";
+const WRITE_TARGET: &str = "0xSW:0x001:bench";
 /// The name of the API route.
 const API: &str = "bench";
 const SAMPLE: &str = "--verify=64";

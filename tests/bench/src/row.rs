@@ -31,7 +31,7 @@ pub(crate) struct Reference {
 
 /// Returns all rows, in the order of the table.
 pub(crate) fn rows() -> Vec<Row> {
-    use Caller::{BesideBusy, Door, Get, Light, Put, Shell, Signed, Unsigned};
+    use Caller::{BesideBusy, Door, Get, Light, Put, Shell, Signed, Unsigned, Write};
     use Journal::{Async, Wal};
     use Service::{Api, Echo, Events, Nats, State};
     let row = |key, name, setup| Row { key, name, in_flight: 64, setup, peers: &[] };
@@ -52,12 +52,8 @@ pub(crate) fn rows() -> Vec<Row> {
         ten(cmtp("ten-alone", light, on(Echo, Async, Light), &[])),
         ten(cmtp("ten-beside", beside, on(Echo, Async, BesideBusy), &[])),
         peer(GATEWAY.key, "NATS service behind an HTTP/2 gateway that checks a JWT", Peer::Gateway),
-        cmtp(
-            "nats-async",
-            "NATS service behind **CMTP**, `async`",
-            on(Nats, Async, Unsigned),
-            &[GATEWAY],
-        ),
+        cmtp("nats-read", "NATS service behind **CMTP**", on(Nats, Wal, Unsigned), &[GATEWAY]),
+        cmtp("nats-write", "The same, signed writes", on(Nats, Wal, Write), &[GATEWAY]),
         peer(ETCD_GET.key, "etcd linearizable get", Peer::EtcdGet),
         cmtp("get", "**CMTP** get", on(State, Wal, Get), &[ETCD_GET]),
         peer(ETCD_PUT.key, "etcd put", Peer::EtcdPut),
