@@ -135,18 +135,6 @@ test("a stream that breaks is an error, not an end", async () => {
   }
 });
 
-test("a call whose stream always breaks gets three attempts", async () => {
-  let attempts = 0;
-  const cut = (response) => {
-    attempts += 1;
-    response.destroy();
-  };
-  signals.on("stream", cut);
-  await assert.rejects(node.call("llm/events"), { name: "Rejected", status: 503 });
-  signals.off("stream", cut);
-  assert.equal(attempts, 3);
-});
-
 test("a second process can use the same API, and an unread stream lets it end", async () => {
   const code = `import { connect } from "cmtp";
     console.log((await (await connect()).fetchFor("llm")("http://llm/events")).status);`;

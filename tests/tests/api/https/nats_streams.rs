@@ -48,7 +48,7 @@ struct Shop {
     public: Public,
     connection: Connection,
     client: Client,
-    _caller: Caller,
+    caller: Caller,
 }
 
 impl Shop {
@@ -60,7 +60,7 @@ impl Shop {
         let caller = Caller::new(&public.scene.node);
         let options = async_nats::ConnectOptions::new().request_timeout(None);
         let client = options.connect(&server.url).await.unwrap();
-        Self { connection: caller.connect().await, public, client, _caller: caller }
+        Self { connection: caller.connect().await, public, client, caller }
     }
 
     /// Runs `call`, and passes the request that it causes on `subject` to `serve`.
@@ -224,6 +224,27 @@ async fn finish(mut stream: Streaming, mut take: impl FnMut(&[u8])) -> Ending {
         }
     }
     stream.finish().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_whose_stream_always_fails_gets_three_attempts() {
+    let server = NatsServer::start();
+    let shop = Shop::start(&server).await;
+    let mut requests = shop.client.subscribe("shop.read.failing").await.unwrap();
+    round_trip(&shop.client).await;
+    let mut attempts = 0;
+    let serve = async {
+        while let Some(request) = requests.next().await {
+            attempts += 1;
+            shop.send(&request, &[Accepted("a"), Fail("503")]).await;
+        }
+    };
+    let channel = shop.caller.channel();
+    let answer = tokio::select! {
+        answer = channel.call(read("shop:read:failing")) => answer.unwrap(),
+        () = serve => unreachable!(),
+    };
+    assert_eq!((summary(&answer).as_str(), attempts), ("503 cut a", 3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
