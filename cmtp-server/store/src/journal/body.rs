@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 use cmtp_codec::journal::{PREFIX, body_length, framed, repair_commit};
 
-use crate::journal::direct::DirectReader;
+use crate::journal::direct;
 
 /// Reads the body of the commit at byte `at`.
 pub(crate) fn read_body(file: &File, at: u64) -> io::Result<Bytes> {
@@ -28,8 +28,8 @@ pub(crate) fn read_body(file: &File, at: u64) -> io::Result<Bytes> {
 }
 
 /// Reads the body of an intact commit from a file that was opened for direct I/O.
-pub(crate) fn read_uncached_body(file: &mut DirectReader, commit: &Range<u64>) -> Option<Bytes> {
-    let bytes = file.read(commit)?;
+pub(crate) fn read_uncached_body(file: &File, commit: &Range<u64>) -> Option<Bytes> {
+    let bytes = direct::read(file, commit)?;
     Some(bytes.slice(framed(&bytes, 0)?))
 }
 

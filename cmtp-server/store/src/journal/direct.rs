@@ -3,11 +3,11 @@
 //! Filling new pages of the cache costs several times the processor time of writing the same bytes to the disk.
 
 use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::{io, mem};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::journal::log_file::LogFile;
 
@@ -90,34 +90,16 @@ impl<F: LogFile> DirectWriter<F> {
     }
 }
 
-/// A reader of a file that was opened for direct I/O.
-pub(crate) struct DirectReader {
-    file: File,
-    /// The memory of the last read. Zeroing and mapping new memory for each read costs more than the read.
-    buffer: Bytes,
-}
-
-impl DirectReader {
-    pub(crate) const fn new(file: File) -> Self {
-        Self { file, buffer: Bytes::new() }
-    }
-
-    /// Reads a range of the file. Returns `None` unless one read yields all of it.
-    ///
-    /// It reuses the memory of the previous result, if that was dropped.
-    pub(crate) fn read(&mut self, bytes: &Range<u64>) -> Option<Bytes> {
-        let skipped = within_block(bytes.start);
-        let needed = skipped + usize::try_from(bytes.end - bytes.start).ok()?;
-        let length = needed.next_multiple_of(BLOCK);
-        let unused = mem::take(&mut self.buffer).try_into_mut().ok();
-        let unused = unused.filter(|it| it.len() >= BLOCK + length);
-        let mut buffer = unused.unwrap_or_else(|| BytesMut::zeroed(BLOCK + length));
-        let start = first_block(&buffer);
-        let blocks = &mut buffer[start..start + length];
-        let count = self.file.read_at(blocks, bytes.start - skipped as u64).ok()?;
-        self.buffer = buffer.freeze();
-        (count >= needed).then(|| self.buffer.slice(start + skipped..start + needed))
-    }
+/// Reads a range of a file that was opened for direct I/O. Returns `None` unless one read yields all of it.
+pub(crate) fn read(direct: &File, bytes: &Range<u64>) -> Option<Bytes> {
+    let skipped = within_block(bytes.start);
+    let needed = skipped + usize::try_from(bytes.end - bytes.start).ok()?;
+    let length = needed.next_multiple_of(BLOCK);
+    let mut buffer = vec![0; BLOCK + length];
+    let start = first_block(&buffer);
+    let blocks = &mut buffer[start..start + length];
+    let count = direct.read_at(blocks, bytes.start - skipped as u64).ok()?;
+    (count >= needed).then(|| Bytes::from(buffer).slice(start + skipped..start + needed))
 }
 
 /// Returns the first position in `buffer` whose address is aligned.
@@ -159,28 +141,10 @@ mod tests {
                 assert_eq!(file.read_at(&mut found, 0).unwrap(), expected.len());
                 assert!(found.starts_with(&expected), "{length} bytes at {start}");
                 let range = start as u64..writer.written();
-                let mut reader = DirectReader::new(file.open_direct().unwrap_or(file));
-                assert!(reader.read(&range).unwrap() == bytes, "{length} bytes at {start}");
-                assert_eq!(reader.read(&(range.start..range.end + 101)), None);
+                let reader = file.open_direct().unwrap_or(file);
+                assert!(read(&reader, &range).unwrap() == bytes, "{length} bytes at {start}");
+                assert_eq!(read(&reader, &(range.start..range.end + 101)), None);
             }
         }
-    }
-
-    #[test]
-    fn a_read_reuses_only_the_memory_of_a_dropped_result() {
-        let file = tempfile::tempfile().unwrap();
-        let blocks = [[1_u8; BLOCK], [2; BLOCK], [3; BLOCK]].concat();
-        file.write_all_at(&blocks, 0).unwrap();
-        let mut reader = DirectReader::new(file.open_direct().unwrap_or(file));
-        let block = BLOCK as u64;
-
-        assert!(reader.read(&(0..block)).unwrap() == blocks[..BLOCK]);
-        assert!(reader.read(&(0..3 * block)).unwrap() == blocks);
-        let size = reader.buffer.len();
-        let held = reader.read(&(block..2 * block)).unwrap();
-        assert_eq!(reader.buffer.len(), size);
-
-        assert!(reader.read(&(2 * block..3 * block)).unwrap() == blocks[2 * BLOCK..]);
-        assert!(held == blocks[BLOCK..2 * BLOCK]);
     }
 }

@@ -10,7 +10,6 @@ use cmtp_journal::{Cause, DamagedFile, Gap, Item, Remains, SegmentReader};
 
 use crate::descriptors;
 use crate::journal::body::{read_body, read_repaired_body, read_uncached_body};
-use crate::journal::direct::DirectReader;
 use crate::journal::log_file::LogFile;
 use crate::journal::store::pruned::{is_pruned, pruned, unless_pruned};
 use crate::journal::store::{CommitLocation, JournalFile, JournalStore, missing};
@@ -106,10 +105,9 @@ impl JournalStore {
             JournalFile::Wal(log, commits) => {
                 let skipped = commits.partition_point(|(it, _)| *it <= from).saturating_sub(1);
                 let direct = if uncached.is_empty() { None } else { log.open_direct() };
-                let mut direct = direct.map(DirectReader::new);
-                let mut read_uncached = move |at: u64| {
+                let read_uncached = move |at: u64| {
                     let found = uncached.binary_search_by_key(&at, |it| it.start).ok()?;
-                    Commit::decode(read_uncached_body(direct.as_mut()?, &uncached[found])?)
+                    Commit::decode(read_uncached_body(direct.as_ref()?, &uncached[found])?)
                 };
                 return Ok(Box::new(commits.into_iter().skip(skipped).map(move |(index, at)| {
                     if let Some(commit) = read_uncached(at) {
