@@ -48,12 +48,37 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     let explain =
         ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target("0xS:orders:ADMIN")];
     mesh.shop.cmtpd(&explain).exited(1);
-    let warnings = mesh.shop.cmtpd(&["policy", "check"]).succeeded().err();
-    assert_eq!(warnings.matches("a name that the peer resolves").count(), 4, "{warnings}");
     let data = mesh.shop.data().to_str().unwrap();
     mesh.ada
         .cmtp(["audit", "verify", data, "--pin", &mesh.shop.did, "--policies", "journal"])
         .succeeded();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peers_name_is_rejected_only_for_a_caller_with_a_forbid_there() {
+    // [MSH-31]
+    let mesh = Mesh::start().await;
+    assert!(mesh.send(mesh.request("0xRW:register:clock.mcom:0xS:time")).await.is_success());
+    assert!(mesh.send(mesh.request("0xR:clock.mcom")).await.is_success());
+    let policies = r#"
+        @id("no-time") forbid (principal == Persona::"CALLER", action, resource in Fqmn::"TIME");
+        forbid (principal, action, resource in Fqmn::"0xS:time");
+    "#;
+    let caller = mesh.identity.did().to_string();
+    let policies = policies.replace("TIME", &mesh.target("0xS:time")).replace("CALLER", &caller);
+    fs::write(mesh.shop.data().join("policies/limits.cedar"), policies).unwrap();
+    mesh.until_status("0xS:time", Status::FORBIDDEN).await;
+
+    let answer = mesh.send(mesh.request("0xR:clock.mcom")).await;
+    assert_eq!(shape(&answer), "origin admit forward:403");
+    let detail = answer.detail().unwrap();
+    assert!(detail.contains("no-time; call the target itself"), "{detail}");
+    assert!(mesh.send(mesh.request("0xS:echo")).await.is_success());
+    let name = mesh.target("0xR:clock.mcom");
+    mesh.cmtp(&["call", &mesh.shop.url(&name)]).succeeded();
+    for (did, code) in [(caller.as_str(), 1), (mesh.ada.did.as_str(), 0)] {
+        mesh.shop.cmtpd(&["policy", "explain", "--as", did, "--target", &name]).exited(code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

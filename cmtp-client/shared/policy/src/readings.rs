@@ -2,6 +2,7 @@
 //! auditor and `cmtpd policy explain` all evaluate this list. See `cmtp-spec/spec/26-http.md`.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::iter;
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub struct Readings {
     pub folded: Vec<Fqmn>,
     /// The targets that a peer's response may reveal. The caller must be permitted to read them all.
     pub revealed: Option<Pattern>,
+    /// The targets that a request may reach without the forwarder knowing which. No `forbid` may match any.
+    unresolved: Vec<Pattern>,
     /// The number of targets at the start of `folded` that have the case of the request.
     unfolded: usize,
     /// Whether the targets are paths, whose case a server may ignore.
@@ -98,19 +101,42 @@ impl Readings {
             inner.target().strip_prefix("0xE:").and_then(|it| Fqmn::parse_target(it).ok());
         // The forwarder does not know whether the peer serves an API, so paths need no permit.
         let paths = Self::if_api(inner, origin).unwrap_or_default();
-        let outer = |inner| ForwardedTarget { peer: *peer, inner }.to_fqmn().ok();
-        let unfolded = Vec::from_iter(paths.required.into_iter().filter_map(outer));
+        // A target that is valid at the peer may exceed a limit with the prefix.
+        let has_unnamed = Cell::new(false);
+        let outer = |inner: Fqmn| {
+            let named = ForwardedTarget { peer: *peer, inner }.to_fqmn();
+            named.inspect_err(|_| has_unnamed.set(true)).ok()
+        };
+        let required = keys.chain(followed).chain(methods).filter_map(outer).collect();
+        let mut folded = Vec::from_iter(paths.required.into_iter().filter_map(outer));
+        let unfolded = folded.len();
+        folded.extend(paths.folded.into_iter().filter_map(outer));
+        let parents = if has_unnamed.get() { FORWARDABLE } else { aliased(inner) };
         Self {
-            required: keys.chain(followed).chain(methods).filter_map(outer).collect(),
+            required,
+            folded,
             revealed: revealed(target, origin),
-            unfolded: unfolded.len(),
-            folded: unfolded
-                .into_iter()
-                .chain(paths.folded.into_iter().filter_map(outer))
-                .collect(),
+            unresolved: parents.iter().filter_map(|parent| below(target, parent)).collect(),
+            unfolded,
             is_path: paths.is_path && !is_batch,
             opacity: None,
         }
+    }
+
+    /// [MSH-31] Returns the decision of a `forbid` that could apply to a request to `target`, if only the
+    /// peer can resolve the request.
+    pub fn denied_unresolved(
+        &self,
+        target: &Fqmn,
+        policies: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+    ) -> Option<Arc<Decision>> {
+        let with_action = |read: Fqmn| match target.is_write() {
+            true => Fqmn::parse_target(&read.target().replacen(':', "W:", 1)).ok(),
+            false => Some(read),
+        };
+        let reads = self.unresolved.iter().flat_map(|it| policies.representatives(it));
+        reads.filter_map(with_action).map(|it| decide(&it)).find(|it| it.is_forbidden())
     }
 
     /// [HTP-32] Adds the path in the header `destination`, to which WebDAV copies or moves.
@@ -275,10 +301,29 @@ fn revealed(target: &ForwardedTarget, origin: Option<&Layer>) -> Option<Pattern>
         Opcode::A if inner.split(':').skip(1).take(2).eq(["code", "list"]) => "0xA:code:info",
         _ => return None,
     };
-    let peer = target.peer.multibase();
-    let below = |parent: &str| Pattern::parse(&format!("{}:{peer}:{parent}:**", Opcode::P)).ok();
     // If the pattern would exceed a limit, a wider one takes its place.
-    below(parent).or_else(|| PolicyName::beginnings_of(parent).find_map(below))
+    iter::once(parent).chain(PolicyName::beginnings_of(parent)).find_map(|it| below(target, it))
+}
+
+/// [MSH-31] Returns the prefixes of the targets that the peer may resolve `inner` to, if it has an alias.
+fn aliased(inner: &Fqmn) -> &'static [&'static str] {
+    let text = inner.target();
+    let is_address = |element: &str| element.starts_with("0x") && element.len() == ADDRESS_LENGTH;
+    // [NAM-8] The peer converts only such a spelling.
+    let is_respelled =
+        |name: &str| name.bytes().any(|it| !it.is_ascii() || it.is_ascii_uppercase());
+    match inner.opcode() {
+        // Also `list` and `whois`, because the peer's configuration may define them as names.
+        Opcode::R => FORWARDABLE,
+        Opcode::E if text.strip_prefix("0xE:0xR:").is_some_and(is_respelled) => &["0xR", "0xE:0xR"],
+        Opcode::A | Opcode::AW if text.split(':').any(is_address) => &["0xA"],
+        _ => &[],
+    }
+}
+
+/// Returns the pattern of the targets below `parent` at the peer of `target`.
+fn below(target: &ForwardedTarget, parent: &str) -> Option<Pattern> {
+    Pattern::parse(&format!("{}:{}:{parent}:**", Opcode::P, target.peer.multibase())).ok()
 }
 
 /// Returns the paths in the header `destination`.
@@ -299,3 +344,8 @@ fn destinations(origin: &Layer) -> impl Iterator<Item = String> {
 fn is_service(target: &Fqmn) -> bool {
     matches!(target.opcode(), Opcode::S | Opcode::SW)
 }
+
+/// [MSH-1] The opcodes with which a target at a peer begins.
+const FORWARDABLE: &[&str] = &["0xS", "0xE", "0xA", "0xR"];
+/// The length of a contract's address: `0x` and 40 digits.
+const ADDRESS_LENGTH: usize = 42;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cmtp_codec::{Digest, Fqmn, Pattern, PolicyFiles, PublicKey, SigningKey};
-use cmtp_spec::limits;
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Digest, Field, Fqmn, Layer, Pattern, PolicyFiles, PublicKey, Salt, SigningKey};
+use cmtp_spec::{Step, limits};
 
 use super::*;
 
@@ -464,6 +465,70 @@ fn representatives_decide_as_all_targets_of_their_pattern_do() {
                 "{pattern} under {text}"
             );
         }
+    }
+}
+
+#[test]
+fn an_unresolved_target_is_denied_if_a_forbid_at_its_peer_could_apply() {
+    // [MSH-31]
+    let expand = |text: &str| {
+        text.replace("BANK", &persona(2).multibase())
+            .replace("OTHER", &persona(3).multibase())
+            .replace("ADDRESS", &format!("0x{}", "a".repeat(40)))
+            .replace("LONGEST", &["a"; 28].join(":"))
+    };
+    let any = |resource: &str| format!("(principal, action, resource in Fqmn::{resource:?})");
+    let when =
+        |resource: &str, condition: &str| format!("{} when {{ {condition} }}", any(resource));
+    let name = "0xP:BANK:0xR:a.mcom";
+    let write = r#"action == Action::"write""#;
+    for (forbid, target, is_denied) in [
+        (any("0xP:BANK:0xS:a:b"), name, true),
+        (any("0xP:BANK:0xE:news"), name, true),
+        (any("0xP:BANK:0xE:0xS:0x001"), name, true),
+        (any("0xP:BANK:0xA:token:balance"), name, true),
+        (any("0xP:BANK:0xR:b.mcom"), name, true),
+        (r#"(principal, action, resource == Fqmn::"0xP:BANK:0xS:a")"#.to_owned(), name, true),
+        (when("0xP", r#"!(resource in Fqmn::"0xP:BANK:0xR")"#), name, true),
+        (when("0xP:BANK:0xS:a", r#"context.granted == "session""#), name, true),
+        (when("0xP:BANK:0xS:a", r#"principal in Group::"interns""#), name, false),
+        (when("0xP:BANK:0xS:a", write), name, false),
+        (any("0xP:OTHER:0xS:a"), name, false),
+        (any("0xS"), name, false),
+        (any("0xP:BANK:0xS:a"), "0xP:BANK:0xR:list", true),
+        (any("0xP:BANK:0xS:a"), "0xP:BANK:0xS:b", false),
+        (any("0xP:BANK:0xS:a"), "0xPW:BANK:0xR:renew:a.mcom", false),
+        (any("0xP:BANK:0xR:b.mcom"), "0xP:BANK:0xE:0xR:B.mcom", true),
+        (any("0xP:BANK:0xE:0xR:b.mcom"), "0xP:BANK:0xE:0xR:b。mcom", true),
+        (any("0xP:BANK:0xR:b.mcom"), "0xP:BANK:0xE:0xR:a.mcom", false),
+        (any("0xP:BANK:0xS:a"), "0xP:BANK:0xE:0xR:B.mcom", false),
+        (any("0xP:BANK:0xA:token"), "0xP:BANK:0xA:ADDRESS:balance", true),
+        (any("0xP:BANK:0xA:code:info:token"), "0xP:BANK:0xA:code:info:ADDRESS", true),
+        (when("0xP:BANK:0xA:token:mint", write), "0xPW:BANK:0xA:^1:ADDRESS:mint", true),
+        (when("0xP:BANK:0xA:token:mint", write), "0xP:BANK:0xA:ADDRESS:balance", false),
+        (any("0xP:BANK:0xA:token:mint"), "0xPW:BANK:0xA:token:send", false),
+        (any("0xP:BANK:0xS:a"), "0xPW:BANK:0xA:ADDRESS:mint", false),
+        // The batch's key has too many elements for the prefix.
+        (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", true),
+        (any("0xP:OTHER:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", false),
+        (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:b", false),
+    ] {
+        let text = format!("permit (principal, action, resource); forbid {forbid};");
+        let decider = Decider::new(set(&expand(&text)));
+        let subject = &Subject::default();
+        let decide = |target: &Fqmn| {
+            let granted = GrantedBy::Session;
+            decider.decide(&Question { principal: persona(1), subject, granted, target })
+        };
+        let salt = Salt([0; 16]);
+        let batch = Layer::new(Step::ORIGIN, persona(1), 0, salt)
+            .with_public(Field::new("verb", "batch").unwrap())
+            .with_body(salt, r#"[{"key": "k", "value": "1"}]"#);
+        let target = Fqmn::parse(&expand(target)).unwrap();
+        let forwarded = ForwardedTarget::parse(target.target()).unwrap();
+        let readings = Readings::at_peer(&forwarded, Some(&batch), Vec::new());
+        let denied = readings.denied_unresolved(&target, decider.policies(), decide);
+        assert_eq!(denied.is_some(), is_denied, "{target} under {text}");
     }
 }
 

@@ -67,6 +67,17 @@ impl Access<'_> {
             let detail = format!("a peer's list or feed needs permission to read all of {all}");
             return Err(Refusal::forbidden(detail + "; name a narrower target, or get access"));
         }
+        // [MSH-31] A forwarder MUST reject a request that it cannot resolve if a `forbid` could apply.
+        let policies = self.policy_caller.policies.policies();
+        if let Some(decision) =
+            readings.denied_unresolved(target, policies, |it| self.policy_caller.decide(it))
+        {
+            return Err(Refusal::forbidden(format!(
+                "only the peer can resolve this request, and policies of this node deny you some of its \
+                 targets: {}; call the target itself, without an alias or an overlong key or path",
+                decision.named().join(" ")
+            )));
+        }
         let outside = readings.required.iter().find(|it| self.token.covering(it).is_none());
         let outside = outside.map(|reading| (reading.clone(), not_covered(self.token, reading)));
         let ruled_out = || {

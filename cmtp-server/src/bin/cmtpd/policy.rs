@@ -4,7 +4,6 @@ mod allow;
 mod doors;
 mod explain;
 mod mcp;
-mod peers;
 mod resource;
 mod source;
 mod target;
@@ -21,7 +20,6 @@ use serde_json::json;
 use crate::output::{Output, print_json};
 use crate::policy::doors::door_warnings;
 pub(crate) use crate::policy::mcp::mcp_warnings;
-use crate::policy::peers::name_warnings;
 use crate::policy::source::{Loaded, PolicySource};
 use crate::team;
 use crate::terminal::{note, print_line};
@@ -75,9 +73,7 @@ enum Command {
 /// fix. A warning names each group that no caller can be in. The groups are compared with the
 /// members of the running node and, with --config, with its identity providers. Another warning names
 /// each `forbid` that exempts some users but still blocks the shared door through which they call. A
-/// third names each `forbid` on a peer's target that callers can bypass with a name that the peer
-/// resolves. A fourth names each policy with an action that its resource never has, such as `read`
-/// for a channel.
+/// third names each policy with an action that its resource never has, such as `read` for a channel.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -121,7 +117,6 @@ impl Check {
             .groups()
             .filter_map(warning)
             .chain(door_warnings(&policies, &public))
-            .chain(name_warnings(&policies))
             .chain(policies.action_warnings().iter().cloned())
             .chain(config.iter().flat_map(|it| mcp_warnings(it, &policies)))
             .collect();

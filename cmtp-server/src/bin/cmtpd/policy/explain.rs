@@ -314,6 +314,11 @@ impl Explain {
         let mut decision = decide(target);
         let readings = Readings::of_target(target).filter(|_| decision.is_allowed);
         let reading = readings.as_ref().and_then(|it| it.denied(target, permits, &decide));
+        let unresolved =
+            readings.as_ref().and_then(|it| it.denied_unresolved(target, policies, &decide));
+        if let Some(denied) = &unresolved {
+            decision = Arc::clone(denied);
+        }
         // [MSH-30] A peer's change feed needs every target below the followed one.
         let revealed = readings.and_then(|it| it.revealed);
         let below = revealed.iter().flat_map(|it| permits.representatives(it));
@@ -351,6 +356,9 @@ impl Explain {
         if let Some(reading) = reading {
             let condition = if is_api { "" } else { "if this is an API, the request is denied: " };
             lines.push(format!("{condition}a server may read the path as {reading}"));
+        }
+        if unresolved.is_some() {
+            lines.push("only the peer can resolve this alias; call the target itself".into());
         }
         if decision.is_allowed && target.opcode() == Opcode::R {
             lines.push(
