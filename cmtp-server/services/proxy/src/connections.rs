@@ -26,7 +26,6 @@ use crate::metrics::UpstreamMetrics;
 use crate::pool::{Attempt, FailedAttempt, Sent, Upstream};
 use crate::protocol::{Protocol, fits_http2};
 use crate::server::{HttpRequest, Sender, Server};
-use crate::tls::OTHER_PROTOCOL;
 use crate::upload::PendingSuccess;
 
 /// The upstreams of one service.
@@ -146,7 +145,7 @@ impl Connections {
             || logs_in_connection(request.headers(), &AUTHORIZATION);
         // [HTP-56] HTTP/2 is of use only if another request may follow.
         let mut protocol = match options.protocol {
-            Protocol::Negotiated if is_last || !fits_http2(&request) => Protocol::Http1,
+            Protocol::Negotiated if is_last || !fits_http2(&request) => Protocol::PrefersHttp1,
             other => other,
         };
         let asks_to_close = request.headers().contains_key(CONNECTION);
@@ -156,7 +155,6 @@ impl Connections {
         let mut last = HttpFailure::Unreachable;
         let mut tried = Vec::new();
         let mut has_looked_up = false;
-        let mut has_switched = false;
         let untried_now = |tried: &[Arc<Upstream>]| {
             let is_untried = |new: &Arc<Upstream>| {
                 !new.is_retired() && !tried.iter().any(|it| Arc::ptr_eq(it, new))
@@ -174,11 +172,8 @@ impl Connections {
             }
             // [HTP-36] A read that was sent is repeated at most once, on a new connection.
             let was_sent = !last.is_unsent();
-            // [HTP-56] A request that only prefers HTTP/1.1 gets HTTP/2 from a server without it.
-            let prefers_http1 = protocol != options.protocol;
-            let needs_http2 = prefers_http1 && upstream.server.fallback.is_impossible();
             let attempt = Attempt {
-                protocol: if needs_http2 { Protocol::Http2 } else { protocol },
+                protocol,
                 is_repeatable: options.is_repeatable && !was_sent,
                 needs_new_connection: was_sent || is_duplex,
                 connect_timeout: CONNECT_TIMEOUT.min(half()),
@@ -214,29 +209,13 @@ impl Connections {
                     return Ok(HttpExchange { response, lease });
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
-                Err(FailedAttempt { failure, retry, was_idle, falls_back }) => {
-                    let lacks_version = prefers_http1
-                        && matches!(
-                            failure,
-                            HttpFailure::Tls(OTHER_PROTOCOL) | HttpFailure::NotHttp2
-                        );
-                    match (lacks_version, needs_http2) {
-                        (true, true) => upstream.server.fallback.allow_again(),
-                        (true, false) => upstream.server.fallback.abandon(),
-                        (false, _) => {}
-                    }
+                Err(FailedAttempt { failure, retry, again_in }) => {
                     request = *retry.ok_or(failure)?;
                     last = if was_sent { last } else { failure };
-                    if falls_back {
-                        protocol = Protocol::Http1;
-                    }
-                    // A server may reject both versions.
-                    let switches = lacks_version && !has_switched;
-                    if was_idle || falls_back || switches {
-                        has_switched |= switches;
+                    if let Some(next) = again_in {
+                        protocol = next;
                         untried.push_front(upstream);
                     } else {
-                        has_switched = false;
                         tried.push(upstream);
                     }
                     // A restarted container may have a new address.

@@ -67,10 +67,9 @@ pub(super) struct FailedAttempt {
     pub(super) failure: HttpFailure,
     /// The request, if it may be sent again.
     pub(super) retry: Option<Box<HttpRequest>>,
-    /// Whether the server may only have closed an idle connection.
-    pub(super) was_idle: bool,
-    /// Whether the server may accept `retry` over HTTP/1.1.
-    pub(super) falls_back: bool,
+    /// The protocol in which the same upstream may accept `retry`. This happens at most twice for a request:
+    /// a read that an idle connection has lost takes a new one, and [`Protocol::Negotiated`] is left for good.
+    pub(super) again_in: Option<Protocol>,
 }
 
 /// A request that waits for its response. Dropping it counts the request as unanswered.
@@ -140,8 +139,10 @@ impl Upstream {
                     retry: Some(unsent),
                     ..
                 }) => request = *unsent,
+                // The server may only have closed an idle connection.
                 Err(failed) if failed.retry.is_some() => {
-                    return Err(FailedAttempt { was_idle: true, ..failed });
+                    let again_in = failed.again_in.or(Some(attempt.protocol));
+                    return Err(FailedAttempt { again_in, ..failed });
                 }
                 Err(failed) => return Err(self.count(failed, attempt)),
             }
@@ -198,7 +199,7 @@ impl Upstream {
         };
         let response = self.send_on(&mut sender, is_unconfirmed, request, attempt).await;
         let response = response.map_err(|failed| {
-            if failed.falls_back { failed } else { self.count(failed, attempt) }
+            if failed.again_in.is_some() { failed } else { self.count(failed, attempt) }
         })?;
         Ok(Sent { response, sender, was_owned: false })
     }
@@ -249,7 +250,8 @@ impl Upstream {
         let falls_back = protocol == Protocol::Negotiated
             && retry.is_some()
             && matches!(failure, HttpFailure::Unreachable | HttpFailure::NeedsHttp1);
-        Err(FailedAttempt { falls_back, ..FailedAttempt::new(failure, retry) })
+        let again_in = falls_back.then_some(Protocol::PrefersHttp1);
+        Err(FailedAttempt { again_in, ..FailedAttempt::new(failure, retry) })
     }
 
     fn count(&self, failed: FailedAttempt, attempt: Attempt) -> FailedAttempt {
@@ -333,7 +335,7 @@ impl Upstream {
 
 impl FailedAttempt {
     fn new(failure: HttpFailure, retry: Option<HttpRequest>) -> Self {
-        Self { failure, retry: retry.map(Box::new), was_idle: false, falls_back: false }
+        Self { failure, retry: retry.map(Box::new), again_in: None }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The choice between HTTP/1.1 and HTTP/2 for a request to an upstream.
 
 use std::error::Error;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use cmtp_server_core::config::HttpRoute;
 use cmtp_spec::BusAuth;
@@ -18,15 +18,16 @@ pub(super) enum Protocol {
     Http2,
     /// HTTP/2 if the server selects it in the TLS handshake, and otherwise HTTP/1.1.
     Negotiated,
+    /// HTTP/1.1, unless the server rejects it in the TLS handshake. No connection has this protocol.
+    PrefersHttp1,
 }
 
 /// Remembers that a server needs HTTP/1.1 although it selects HTTP/2, or that it has no HTTP/1.1.
 pub(super) struct Fallback {
     /// The server's name, for the log.
     upstream: String,
-    is_needed: AtomicBool,
-    /// Whether the server has rejected HTTP/1.1 in a handshake.
-    is_impossible: AtomicBool,
+    /// [`ANY_VERSION`], [`NEEDS_HTTP1`] or [`LACKS_HTTP1`].
+    state: AtomicU8,
 }
 
 impl Protocol {
@@ -44,15 +45,31 @@ impl Protocol {
     /// Returns the names to offer in the TLS handshake.
     pub(super) fn alpn(self) -> Vec<Vec<u8>> {
         match self {
-            Self::Http1 => vec![HTTP1.to_vec()],
+            Self::Http1 | Self::PrefersHttp1 => vec![HTTP1.to_vec()],
             Self::Http2 => vec![HTTP2.to_vec()],
             Self::Negotiated => vec![HTTP2.to_vec(), HTTP1.to_vec()],
         }
     }
 
-    /// Returns the protocol of a connection whose server has selected the name `alpn`.
-    pub(super) fn selected(self, alpn: Option<&[u8]>) -> Self {
-        if self == Self::Negotiated && alpn != Some(HTTP2) { Self::Http1 } else { self }
+    /// Returns the protocol of a connection, or `None` if the name `alpn` that its server has selected
+    /// amounts to a rejection of `offered`.
+    pub(super) fn selected(self, offered: Self, alpn: Option<&[u8]>) -> Option<Self> {
+        match (self, offered) {
+            (_, Self::Negotiated) if alpn != Some(HTTP2) => Some(Self::Http1),
+            // A server without ALPN has replaced the one that rejected HTTP/1.1.
+            (Self::PrefersHttp1, Self::Http2) if alpn != Some(HTTP2) => None,
+            _ => Some(offered),
+        }
+    }
+
+    /// [HTP-56] [HTP-57] Returns the protocol to offer if the server rejects `offered` in the handshake.
+    pub(super) const fn instead_of(self, offered: Self) -> Option<Self> {
+        match (self, offered) {
+            (Self::Negotiated, Self::Http1) => Some(Self::Negotiated),
+            (Self::PrefersHttp1, Self::Http1) => Some(Self::Http2),
+            (Self::PrefersHttp1, Self::Http2) => Some(Self::Http1),
+            _ => None,
+        }
     }
 
     /// Returns whether a request may use an idle connection. Other requests do not use those of gRPC
@@ -64,35 +81,28 @@ impl Protocol {
 
 impl Fallback {
     pub(super) const fn new(upstream: String) -> Self {
-        Self { upstream, is_needed: AtomicBool::new(false), is_impossible: AtomicBool::new(false) }
+        Self { upstream, state: AtomicU8::new(ANY_VERSION) }
     }
 
     /// Returns the part of `protocol` that works with the server.
     pub(super) fn narrow(&self, protocol: Protocol) -> Protocol {
-        let is_active = self.is_needed.load(Ordering::Relaxed) && !self.is_impossible();
-        match protocol {
-            Protocol::Negotiated if is_active => Protocol::Http1,
-            other => other,
+        match (protocol, self.state.load(Ordering::Relaxed)) {
+            (Protocol::PrefersHttp1, LACKS_HTTP1) => Protocol::Http2,
+            (Protocol::PrefersHttp1, _) | (Protocol::Negotiated, NEEDS_HTTP1) => Protocol::Http1,
+            _ => protocol,
         }
     }
 
-    pub(super) fn is_impossible(&self) -> bool {
-        self.is_impossible.load(Ordering::Relaxed)
-    }
-
-    /// [HTP-57] Returns to HTTP/2, because the server has rejected HTTP/1.1 in a handshake.
-    pub(super) fn abandon(&self) {
-        if !self.is_impossible.swap(true, Ordering::Relaxed) {
+    /// Records that the server has rejected a version in one handshake, and accepted the other in the next.
+    pub(super) fn switch_from(&self, rejected: Protocol) {
+        if rejected != Protocol::Http1 {
+            self.state.store(ANY_VERSION, Ordering::Relaxed);
+        } else if self.state.swap(LACKS_HTTP1, Ordering::Relaxed) != LACKS_HTTP1 {
             tracing::warn!(
                 upstream = self.upstream,
                 "the service has no HTTP/1.1, so it gets only HTTP/2; set http2 = true in its route"
             );
         }
-    }
-
-    /// [HTP-56] Reverses [`Self::abandon`], because the server now rejects HTTP/2. Another may have replaced it.
-    pub(super) fn allow_again(&self) {
-        self.is_impossible.store(false, Ordering::Relaxed);
     }
 
     /// [HTP-57] Learns from an error on a negotiated HTTP/2 connection. If the server needs HTTP/1.1,
@@ -101,12 +111,16 @@ impl Fallback {
         let error = error.source()?.downcast_ref::<h2::Error>()?;
         let reason = error.reason()?;
         let is_invalid = error.is_library() && reason != Reason::NO_ERROR;
-        let needs_http1 = reason == Reason::HTTP_1_1_REQUIRED || is_invalid;
-        if !needs_http1 || self.is_impossible() {
+        if reason != Reason::HTTP_1_1_REQUIRED && !is_invalid {
             return None;
         }
-        if !self.is_needed.swap(true, Ordering::Relaxed) {
-            tracing::warn!(upstream = self.upstream, %error, "HTTP/2 to the service failed, so it gets HTTP/1.1 until the next reload; set http2 = false in its route");
+        let order = Ordering::Relaxed;
+        match self.state.compare_exchange(ANY_VERSION, NEEDS_HTTP1, order, order) {
+            Ok(_) => {
+                tracing::warn!(upstream = self.upstream, %error, "HTTP/2 to the service failed, so it gets HTTP/1.1 until the next reload; set http2 = false in its route");
+            }
+            Err(LACKS_HTTP1) => return None,
+            Err(_) => {}
         }
         // RFC 9113 section 8.7: a request above a GOAWAY's last stream was not processed. A reset with
         // this code has no such guarantee.
@@ -137,6 +151,11 @@ pub(super) fn fits_http2(request: &HttpRequest) -> bool {
     longest <= FIELD_MAX && total <= HEAD_MAX && request.headers().len() <= HEADERS_MAX
 }
 
+const ANY_VERSION: u8 = 0;
+/// The server selects HTTP/2, but fails in it.
+const NEEDS_HTTP1: u8 = 1;
+/// The server has rejected HTTP/1.1 in a handshake.
+const LACKS_HTTP1: u8 = 2;
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";
 /// The first window of a stream (RFC 9113 section 6.9.2). Many servers keep it, so a longer body would need a

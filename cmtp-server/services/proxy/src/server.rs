@@ -329,22 +329,22 @@ impl Server {
         ending: Ending,
     ) -> io::Result<NewConnection> {
         let deadline = Instant::now() + limit;
-        let is_rejection =
-            |error: &io::Error| tls::handshake_failure(error) == Some(tls::OTHER_PROTOCOL);
-        loop {
-            let narrowed = self.fallback.narrow(protocol);
-            match self.open_with(narrowed, deadline, ending.clone()).await {
-                Err(error) if narrowed != protocol && is_rejection(&error) => {
-                    self.fallback.abandon();
-                }
-                opened => return opened,
+        let offered = self.fallback.narrow(protocol);
+        let other = match self.open_with(protocol, offered, deadline, ending.clone()).await {
+            Err(error) if tls::handshake_failure(&error) == Some(tls::OTHER_PROTOCOL) => {
+                protocol.instead_of(offered).ok_or(error)?
             }
-        }
+            opened => return opened,
+        };
+        let connection = self.open_with(protocol, other, deadline, ending).await?;
+        self.fallback.switch_from(offered);
+        Ok(connection)
     }
 
     async fn open_with(
         &self,
         protocol: Protocol,
+        offered: Protocol,
         deadline: Instant,
         ending: Ending,
     ) -> io::Result<NewConnection> {
@@ -366,24 +366,26 @@ impl Server {
                         }
                     };
                     let stream = match ending {
-                        Ending::OfUpload(end) if protocol != Protocol::Http2 => {
+                        Ending::OfUpload(end) if offered != Protocol::Http2 => {
                             ReadAfterReset::ending_with_reset(stream, end)?
                         }
                         Ending::ByServer => ReadAfterReset::closed_by_server(stream),
                         _ => ReadAfterReset::new(stream),
                     };
                     let Some((tls, name)) = tls else {
-                        return self.handshake(stream, protocol, Scheme::HTTP, is_streamed).await;
+                        return self.handshake(stream, offered, Scheme::HTTP, is_streamed).await;
                     };
-                    let stream = tls.connect(name.clone(), protocol.alpn(), stream).await?;
+                    let stream = tls.connect(name.clone(), offered.alpn(), stream).await?;
                     let session = stream.get_ref().1;
                     is_unconfirmed = session.protocol_version() == Some(ProtocolVersion::TLSv1_3);
-                    let protocol = protocol.selected(session.alpn_protocol());
-                    self.handshake(stream, protocol, Scheme::HTTPS, is_streamed).await
+                    let Some(selected) = protocol.selected(offered, session.alpn_protocol()) else {
+                        return Err(io::Error::other(rustls::Error::NoApplicationProtocol));
+                    };
+                    self.handshake(stream, selected, Scheme::HTTPS, is_streamed).await
                 }
                 ServerAddress::Unix(path) => {
                     let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
-                    self.handshake(stream, protocol, Scheme::HTTP, is_streamed).await
+                    self.handshake(stream, offered, Scheme::HTTP, is_streamed).await
                 }
             }
         };

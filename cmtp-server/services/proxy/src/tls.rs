@@ -115,7 +115,8 @@ pub(super) fn handshake_failure(error: &io::Error) -> Option<&'static str> {
             _ => "its certificate is invalid",
         },
         rustls::Error::InvalidMessage(_) => "it does not speak TLS; use http:// in the route",
-        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => OTHER_PROTOCOL,
+        rustls::Error::NoApplicationProtocol
+        | rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => OTHER_PROTOCOL,
         _ => client_rejection(error).unwrap_or("it rejects the handshake"),
     })
 }

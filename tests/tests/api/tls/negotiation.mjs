@@ -66,10 +66,12 @@ function onlyHttp2() {
   });
 }
 
-// Has no HTTP/1.1, and rejects one request. Then a server with only the protocol `name` replaces it.
+// Has no HTTP/1.1, and rejects one request. Then a server with only the protocol `name`, or without ALPN, replaces it.
 function replaced(name) {
+  const plain = http.createServer(handler());
+  const ALPNProtocols = name && [name];
   let current = http2.createSecureServer({ cert, key }, (request, response) => {
-    current = https.createServer({ cert, key, ALPNProtocols: [name] }, handler());
+    current = tls.createServer({ cert, key, ALPNProtocols }, (socket) => plain.emit("connection", socket));
     request.resume().on("end", () => response.writeHead(400, { "content-length": 3 }).end(request.httpVersion));
   });
   return net.createServer((socket) => current.emit("connection", socket));
@@ -81,6 +83,7 @@ const kinds = {
   http1: () => https.createServer({ cert, key }, handler()),
   http2: onlyHttp2,
   "http1-later": () => replaced("http/1.1"),
+  "no-alpn-later": () => replaced(),
   "neither-later": () => replaced("other"),
   mutual: () => both({ ca: cert, requestCert: true, rejectUnauthorized: true }),
   // nginx does this at a connection's 1,000th request.

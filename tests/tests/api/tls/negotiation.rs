@@ -166,17 +166,21 @@ fn a_server_without_http1_gets_long_requests_over_http2() {
 #[test]
 fn long_requests_return_to_http1_if_the_server_is_replaced() {
     // [HTP-56]
-    let apis = Apis::start(&[("http1-later", ""), ("neither-later", "")]);
+    let apis = Apis::start(&[("http1-later", ""), ("no-alpn-later", ""), ("neither-later", "")]);
     let long = "a".repeat(65_536);
     let post = |door: &ApiDoor| Call::new("POST /counted").body(long.as_str()).to(door);
-    let doors = [apis.door(0), apis.door(1)];
+    let doors = [0, 1, 2].map(|number| apis.door(number));
     for door in &doors {
         assert_eq!(post(door).text(), "2.0");
     }
-    let response = post(&doors[0]);
-    assert_eq!(response.text(), "1.1");
-    assert_eq!(response.header("x-runs"), "1");
-    assert!(post(&doors[1]).text().contains("does not offer this version"));
+    for door in &doors[..2] {
+        for runs in 1..=2 {
+            let response = post(door);
+            assert_eq!(response.text(), "1.1");
+            assert_eq!(response.header("x-runs"), runs.to_string());
+        }
+    }
+    assert!(post(&doors[2]).text().contains("does not offer this version"));
 }
 
 #[test]
