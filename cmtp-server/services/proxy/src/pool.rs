@@ -18,7 +18,7 @@ use crate::health::Health;
 use crate::idle::{IdleConnection, IdlePool, Miss, Need};
 use crate::metrics::Meters;
 use crate::protocol::Protocol;
-use crate::server::{HttpRequest, NewConnection, Sender, Server};
+use crate::server::{HttpRequest, NewConnection, Sender, Server, restore};
 use crate::tls;
 
 /// One server and its idle connections.
@@ -241,7 +241,9 @@ impl Upstream {
         };
         let (failure, request) = match error.take_message() {
             // A returned request was never sent.
-            Some(unsent) => (HttpFailure::Unreachable, Some(copy.unwrap_or(unsent))),
+            Some(unsent) => {
+                (HttpFailure::Unreachable, Some(copy.unwrap_or_else(|| restore(unsent))))
+            }
             None => (sender.failure(error.into_error(), is_unconfirmed), copy),
         };
         let is_lost = matches!(failure, HttpFailure::Lost | HttpFailure::NeedsHttp1);

@@ -420,6 +420,19 @@ impl Server {
     }
 }
 
+/// [HTP-14] Returns a request that [`Sender::send`] has not sent, in the form that any connection accepts.
+pub(super) fn restore(mut request: HttpRequest) -> HttpRequest {
+    let parts = request.uri().clone().into_parts();
+    if let (Some(authority), Some(path)) = (parts.authority, parts.path_and_query)
+        && let Ok(host) = HeaderValue::from_str(authority.as_str())
+    {
+        request.headers_mut().insert(HOST, host);
+        *request.uri_mut() = Uri::from(path);
+    }
+    *request.version_mut() = Version::HTTP_11;
+    request
+}
+
 /// The bytes of a response that an HTTP/2 server may send ahead, on a connection without a gate.
 const STREAM_WINDOW: u32 = 256 << 10;
 /// h2 counts an unread frame as 256 bytes, and ends the connection at half of this window. That must
@@ -429,3 +442,30 @@ const LOCALHOST: &str = "localhost";
 /// Silence on an HTTP/2 request after which the server is pinged. By default, gRPC servers close a
 /// connection that pings more often than every five minutes.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use tokio::io::duplex;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_http2_returns_can_go_to_another_upstream() {
+        // [HTP-14]
+        let (near, far) = duplex(1024);
+        let mut sender = Sender::http2(near, Scheme::HTTPS, false, None).await.unwrap();
+        drop(far);
+        sleep(Duration::from_secs(1)).await;
+        assert!(sender.is_closed());
+        let mut request = HttpRequest::default();
+        *request.uri_mut() = Uri::from_static("/a?b");
+        request.headers_mut().insert(HOST, HeaderValue::from_static("shop:8443"));
+        let mut error = sender.send(request).await.err().unwrap();
+        let request = restore(error.take_message().unwrap());
+        assert_eq!(request.uri().to_string(), "/a?b");
+        assert_eq!(request.headers()[HOST], "shop:8443");
+        assert_eq!(request.version(), Version::HTTP_11);
+    }
+}
