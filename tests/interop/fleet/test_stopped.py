@@ -89,28 +89,34 @@ class Stopped(Fleet):
         node.start()
         self.wait_for_problems()
 
-    def test_an_erasure_warns_of_calls_that_are_dated_after_its_period(self):
-        # [JRN-8]
+    def test_an_erasure_fails_if_its_period_may_or_may_not_have_a_call(self):
+        # [ERA-14]
         [node] = self.start(1)
 
-        def warns(*period, **options):
+        def fails(*period, **options):
             filters = "--text", "private", "--dry-run", *period
-            on_fleet = "the clock of api-0 has been ahead" in self.fleet("erase", *filters, **options).stderr
-            on_node = "the clock has been ahead" in node.cmtpd("erase", "--forget", "--this-node", *filters, **options).stderr
-            self.assertEqual(on_fleet, on_node, period)
-            return on_fleet
+            on_fleet = self.fleet("erase", *filters, code=None, **options)
+            on_node = node.cmtpd("erase", "--forget", "--this-node", *filters, code=None, **options)
+            for done in on_fleet, on_node:
+                self.assertEqual(done.returncode, int("the clock has been ahead" in done.stderr), done.both)
+            self.assertEqual(on_fleet.returncode, on_node.returncode, period)
+            return on_fleet.returncode == 1
 
         node.call(self.ada, b"private")
         node.stop()
         # To a command whose clock is behind, the journal is ahead.
         behind = self.clock("-10m")
-        self.assertFalse(warns(environment=behind))
-        self.assertTrue(warns("--until", "0s", environment=behind))
-        self.assertFalse(warns("--until", "5m"))
+        self.assertFalse(fails(environment=behind))
+        self.assertTrue(fails("--until", "0s", environment=behind))
+        self.assertFalse(fails("--until", "5m"))
         # The node's clock is set back. The command's clock has passed the date of the next call.
         node.start(**behind).call(self.ada, b"private")
         node.stop()
-        self.assertEqual([warns("--until", it) for it in ("1h", "5m", "0s")], [False, True, False])
+        self.assertEqual([fails("--since", it) for it in ("5m", "0s")], [True, False])
+        self.assertEqual([fails("--until", it) for it in ("5m", "0s")], [True, False])
+        refused = self.fleet("erase", "--text", "private", "--until", "5m", "--yes", code=1)
+        self.assertIn("nothing was erased", refused.stderr)
+        self.assertEqual(self.status()["erasures"], [])
 
     def test_status_names_a_rolled_back_node_and_ignores_its_own_clock(self):
         [node] = self.start(1)

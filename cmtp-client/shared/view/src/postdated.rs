@@ -1,6 +1,6 @@
 //! [RCP-15] Receipts that are dated much later than their messages.
 
-use cmtp_codec::{Link, Message, PublicKey};
+use cmtp_codec::{Link, Message};
 use cmtp_spec::{SECOND, limits};
 
 /// A message whose entry is dated much later than the node's last layer, and than all layers after that one.
@@ -16,14 +16,9 @@ pub struct Postdated {
 impl Postdated {
     /// Returns `None` if the times agree, or the message lacks one of them.
     pub fn of(message: &Message) -> Option<Self> {
-        Self::of_links(&message.links, message.seal.key, message.entry()?.time)
-    }
-
-    /// Like [`Self::of`], for a message's first `links` and the `time` of their entry. `node` is the node's layer key.
-    #[doc(hidden)]
-    pub fn of_links(links: &[Link], node: PublicKey, time: u64) -> Option<Self> {
-        let layers = links.get(1..)?;
-        let own = layers.iter().rposition(|it| it.actor() == node)?;
+        let time = message.entry()?.time;
+        let layers = message.links.get(1..)?;
+        let own = layers.iter().rposition(|it| it.actor() == message.seal.key)?;
         // A service may add its own layers long after the node's last one.
         let last = layers[own..].iter().map(Link::time).max()?;
         let seconds = time.saturating_sub(last) / SECOND;

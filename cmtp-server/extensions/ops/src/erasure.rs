@@ -47,7 +47,7 @@ pub(crate) use crate::erasure::masked::masked_warning;
 pub use crate::erasure::options::{CheckedOptions, Options};
 pub(crate) use crate::erasure::permanent::PersonName;
 pub use crate::erasure::plan::Plan;
-pub(crate) use crate::erasure::postdated::{PostdatedCalls, postdated_warning};
+pub(crate) use crate::erasure::postdated::PostdatedCalls;
 pub use crate::erasure::program::{ConnectionError, NodeConnection, Notice, Program};
 pub use crate::erasure::select::{Preview, Selection};
 pub use crate::erasure::subject::Subject;

@@ -210,6 +210,9 @@ pub enum FleetError {
     /// The filters of an erasure are empty, or an order cannot have them.
     #[error("a fleet can't erase by these filters; pass at least one, and no other than in --help")]
     Filter,
+    /// [ERA-14] It is unknown whether some calls are in the period. The text names them.
+    #[error("{0}")]
+    Postdated(String),
     /// Only an API can block this user.
     #[error(
         "a node decides on a call before the API names the user {0}, so only the API can block them"

@@ -75,6 +75,9 @@ pub enum SelectError {
          once it has ended, or after a restart of the node"
     )]
     UnnamedCall,
+    /// [ERA-14] It is unknown whether some calls are in the period. The text names them.
+    #[error("{0}")]
+    Postdated(String),
     /// There is nothing to erase, but a message that is kept may match.
     #[error(transparent)]
     Gap(#[from] Gap),

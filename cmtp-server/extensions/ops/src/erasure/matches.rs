@@ -136,7 +136,7 @@ fn search_of(subject: &Subject) -> Option<(Filter, Option<&ApiName>)> {
     subject.filter().map(|(filter, api)| (filter.clone(), api)).or_else(|| subject.attributed())
 }
 
-fn open(erasure: &Erasure<'_>) -> Result<Journal, AuditError> {
+pub(super) fn open(erasure: &Erasure<'_>) -> Result<Journal, AuditError> {
     Journal::open(&erasure.journal, RecordKeys::Beside).map(Journal::past_damage)
 }
 

@@ -26,7 +26,6 @@ use crate::erasure::names::Names;
 use crate::erasure::open::{self, OpenCall};
 use crate::erasure::options::CheckedOptions;
 use crate::erasure::permanent::describe_permanent;
-use crate::erasure::postdated::PostdatedCalls;
 use crate::erasure::subject::{Mention, Subject};
 use crate::erasure::targets::{Contracts, RecordedExchange, Stored};
 
@@ -58,11 +57,9 @@ pub struct Plan<'a> {
     /// The entry of the newest erasure of any message, to at least the plan's degree.
     pub(super) last_erasure: Option<u64>,
     /// The time of the journal's last entry.
-    pub(super) last_time: u64,
+    last_time: u64,
     /// The time from which a later plan may differ: that of the oldest message that has not ended, or else the last one.
     undecided_since: u64,
-    /// [JRN-8] The calls that were made in the filters' period, but are dated after it.
-    pub(super) postdated: PostdatedCalls,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
     /// The number of messages without a final entry and of incomplete commits, which no plan can select.
@@ -125,7 +122,6 @@ impl<'a> Plan<'a> {
             last_erasure: None,
             last_time: 0,
             undecided_since: 0,
-            postdated: PostdatedCalls::default(),
             unreadable: None,
             unfinished: 0,
             open_calls: Vec::new(),
@@ -174,9 +170,6 @@ impl<'a> Plan<'a> {
                 }
             }
             let Some(message) = entry.message.as_ref().filter(|_| is_left(entry)) else { return };
-            if let Some((filter, _)) = subject.filter() {
-                plan.postdated.push_message(filter, message, entry.entry.time);
-            }
             let exchange = RecordedExchange::new(message);
             contracts.learn(&exchange);
             let sender = senders.get(&entry.begin);

@@ -8,7 +8,6 @@ use cmtp_client_core::{Answer, Request};
 use futures::future::LocalBoxFuture;
 
 use crate::erasure::error::{RequestError, WaitError};
-use crate::erasure::postdated::postdated_warning;
 
 /// The program that runs an erasure.
 pub trait Program {
@@ -48,8 +47,6 @@ pub enum Notice<'a> {
     ReplacedData(&'a Path),
     /// The warning about an archive that the node no longer uses.
     FormerArchive(&'a str),
-    /// [JRN-8] Calls of the filters' period may be dated at this time, which is outside it.
-    Postdated(u64),
     /// The filters do not cover reads that are in flight.
     ReadsInFlight,
     /// The API has not yet named the users of the calls that are in flight.
@@ -79,9 +76,6 @@ impl fmt::Display for Notice<'_> {
                 path.display()
             ),
             Self::FormerArchive(warning) => write!(f, "warning: {warning}"),
-            Self::Postdated(time) => {
-                write!(f, "warning: {}", postdated_warning("the clock", *time))
-            }
             Self::ReadsInFlight => f.write_str(
                 "a read that is still in flight has no entry yet, and is not covered; add --user to wait for \
                  that user's calls, or search again afterwards",

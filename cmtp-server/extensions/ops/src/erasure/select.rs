@@ -10,7 +10,9 @@ use crate::erasure::Erasure;
 use crate::erasure::archive::is_archived;
 use crate::erasure::error::{Gap, SelectError};
 use crate::erasure::execute::CheckedSelection;
+use crate::erasure::matches::open;
 use crate::erasure::plan::Plan;
+use crate::erasure::postdated::PostdatedCalls;
 use crate::erasure::program::Notice;
 use crate::erasure::subject::Subject;
 
@@ -33,7 +35,7 @@ impl Erasure<'_> {
     /// Reads the plan for a dry run, which can't be executed.
     ///
     /// # Errors
-    /// [`SelectError`] if the journal can't be read.
+    /// [`SelectError`] if the journal can't be read, or it is unknown whether a call is in the period.
     pub fn preview(&self) -> Result<Preview<'_>, SelectError> {
         self.warn_of_copies()?;
         self.read_preview()
@@ -71,10 +73,13 @@ impl Erasure<'_> {
             return Ok(Preview { plan: None, gap: None });
         };
         let mut plan = self.read_plan(subject, None)?;
-        if let Some((filter, _)) = subject.filter()
-            && let Some(time) = plan.postdated.date(filter, plan.last_time)
-        {
-            self.program.notify(Notice::Postdated(time));
+        if let Some((filter, api)) = subject.filter() {
+            let mut postdated = PostdatedCalls::new(filter, api, &plan.credentials.own);
+            postdated.search(|| open(self))?;
+            // [ERA-14]
+            if let Some(error) = postdated.error() {
+                return Err(SelectError::Postdated(error));
+            }
         }
         // [ERA-10] [CLU-48] A repair or another member may still have the message.
         let mut gap = plan.unreadable.take().map(|fault| Gap::Damaged(Box::new(fault)));

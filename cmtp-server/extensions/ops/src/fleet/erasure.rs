@@ -14,7 +14,7 @@ use cmtp_server_store::journal::JournalEntry;
 use cmtp_view::printable;
 use serde::Serialize;
 
-use crate::erasure::{PersonName, PostdatedCalls, masked_warning, postdated_warning};
+use crate::erasure::{PersonName, PostdatedCalls, masked_warning};
 use crate::fleet::{Fleet, FleetError, FleetKey, salt};
 
 /// The archived messages that an erasure selects.
@@ -100,7 +100,8 @@ impl Fleet {
     /// orders nothing.
     ///
     /// # Errors
-    /// If the storage fails, `filter` is empty, or it is not clear whose API key is meant.
+    /// If the storage fails, `filter` is empty, or it is not clear whose API key is meant or whether a call is
+    /// in the period.
     pub fn plan_erasure(
         &self,
         filter: &Filter,
@@ -116,6 +117,14 @@ impl Fleet {
         if let Some(user) = &filter.user {
             self.check_one_owner(&roster, user, api)?;
             credentials = self.credentials(&roster, user, api)?;
+        }
+        let mut postdated = PostdatedCalls::new(filter, api, &credentials.own);
+        for listed in &roster.nodes {
+            postdated.search(|| Ok(Journal::of_archive(self.archive.node(listed.did), 0)))?;
+        }
+        // [ERA-14]
+        if let Some(error) = postdated.error() {
+            return Err(FleetError::Postdated(error));
         }
         let mut others = filter.clone();
         let mut order = Order {
@@ -240,13 +249,11 @@ impl Fleet {
         let mut search = OrderSearch::new(order, &filter).with_masked();
         let mut journal = Journal::of_archive(self.archive.node(listed.did), 0);
         let mut last_time = 0;
-        let mut postdated = PostdatedCalls::default();
         let is_whole = loop {
             match journal.read()? {
                 Next::Commit(commit) => {
                     for (index, record) in (commit.first..).zip(&commit.pieces) {
                         last_time = record.entry.time;
-                        postdated.push_record(&filter, index, record);
                         plan.add(node, search.push(index, record));
                         if person
                             .zip(JournalEntry::settings_of(record))
@@ -265,10 +272,6 @@ impl Fleet {
         plan.drop_erased_from_kept();
         plan.last_times.push((listed.did, last_time));
         let name = &listed.name;
-        // [JRN-8]
-        if let Some(time) = postdated.date(&filter, last_time) {
-            plan.warnings.push(postdated_warning(&format!("the clock of {name}"), time));
-        }
         if !is_whole {
             plan.warnings.push(format!(
                 "the archive of {name} (node {node}) is incomplete, so this list may lack calls, and calls without a name may remain; run `cmtp audit verify`"

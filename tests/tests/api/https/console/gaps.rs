@@ -106,26 +106,35 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
 }
 
 #[test]
-fn an_erasure_names_postdated_calls_after_the_clock_has_passed_them() {
-    // [JRN-8]
+fn an_erasure_fails_if_its_period_may_or_may_not_have_a_call() {
+    // [ERA-14]
     let clock = Clock::new();
     let upstream = Upstream::start();
     let data = tempfile::tempdir().unwrap();
     let port = reserve_port();
     let config = CONFIG.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
     clock.set("-3h");
-    let node = clock.start(data.path(), &config).unwrap();
+    let mut node = clock.start(data.path(), &config).unwrap();
     let key = add_key(&node, &["ada"]);
-    for time in ["-1h", "-3h"] {
+    // The last two calls are dated an hour ago, and only the last one has the right time too.
+    for (time, call) in [("-3h", "POST /before"), ("-1h", "POST /ahead"), ("-3h", "POST /after")] {
         clock.set(time);
-        let response = with(&key, "GET /a").try_to(&format!("127.0.0.1:{port}")).unwrap();
+        let response = with(&key, call).try_to(&format!("127.0.0.1:{port}")).unwrap();
         assert_eq!(response.status(), 200);
     }
-    for (until, is_missed) in [("4h", false), ("2h", true), ("0s", false)] {
-        let filters = ["--user", "api_key/ada", "--until", until];
-        let text = node.cmtpd(&[&["erase", "--forget", "--dry-run"][..], &filters].concat()).both();
-        assert_eq!(text.contains("the clock has been ahead"), is_missed, "{until}: {text}");
+    node.stop();
+    let erase = |filters: &[&str]| {
+        node.cmtpd(&[&["erase", "--forget", "--yes", "--method", "POST"][..], filters].concat())
+    };
+    for bound in ["--until", "--since"] {
+        let error = erase(&["--user", "api_key/ada", bound, "2h"]).exited(1).err();
+        assert_has(&error, &["2 matching calls may or may not", "nothing was erased"]);
     }
+    // The calls of other users do not matter.
+    erase(&["--user", "api_key/bob", "--until", "2h", "--dry-run"]).succeeded();
+    let erased =
+        erase(&["--user", "api_key/ada", "--since", "4h", "--until", "0s"]).succeeded().out();
+    assert_eq!(erased.lines().count(), 3, "{erased}");
 }
 
 #[test]
