@@ -2,6 +2,7 @@
 
 mod access;
 mod auditors;
+mod erasures;
 mod first_checkpoint;
 mod model;
 mod rollback;
@@ -198,31 +199,6 @@ fn no_erasure_succeeds_beside_replaced_data() {
     assert!(fixture.home.cmtp(get).exited(1).err().contains("410"));
     fs::remove_dir_all(restored["replaced"].as_str().unwrap()).unwrap();
     erase("0xS:0x001:second").succeeded();
-}
-
-#[test]
-fn no_keys_are_exported_until_a_restored_node_has_repeated_its_erasures() {
-    // [LOG-30]
-    let mut fixture = Fixture::start("");
-    fixture.succeeds("put", "0x001:erased", &["private"]);
-    let backup = back_up(&fixture.node, &fixture.home, "backup");
-    fixture.node.cmtpd(&["erase", "--forget", "--yes", "--of", "0xS:0x001:erased"]).succeeded();
-    stop(&mut fixture.node);
-    fixture.node.cmtpd(&["restore", path(&backup)]).succeeded();
-    let data = fixture.node.data().to_owned();
-    let (archive, keys) = (fixture.home.file("archive"), fixture.home.file("archive.keys"));
-    let export = ["audit", "export", path(&data), path(&archive), "--with-keys", path(&keys)];
-    let advice = "until the restored node starts";
-    assert!(fixture.home.cmtp(export).exited(2).err().contains(advice));
-    assert!(!archive.exists() && !keys.exists());
-    let warnings = |home: &Home| {
-        ["search", "entries"]
-            .map(|command| home.cmtp(["audit", command, path(&data)]).err().matches(advice).count())
-    };
-    assert_eq!(warnings(&fixture.home), [1, 1]);
-    fixture.node.restart();
-    fixture.home.cmtp(export).succeeded();
-    assert_eq!(warnings(&fixture.home), [0, 0]);
 }
 
 #[test]

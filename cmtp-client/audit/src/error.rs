@@ -93,9 +93,9 @@ pub enum AuditError {
         /// The file.
         path: PathBuf,
     },
-    /// A restored node has not yet repeated the erasures since its backup.
+    /// A restore has left an erasure that only a running node can repeat.
     #[error(
-        "{}: calls that were erased since the backup stay readable until the restored node starts; start it first",
+        "{}: some calls that were erased since the backup stay on disk until the restored node starts; start it first",
         data.display()
     )]
     ErasuresWait {

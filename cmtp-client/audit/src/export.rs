@@ -9,8 +9,8 @@ use std::sync::Arc;
 use cmtp_codec::journal::{Base, Commit, header};
 use cmtp_codec::log::Tile;
 use cmtp_codec::{KeyList, PublicKey};
+use cmtp_journal::base;
 use cmtp_journal::files::{self, ENTRIES, RECORDS};
-use cmtp_journal::{base, removals};
 use cmtp_spec::EntryType;
 
 use crate::error::AuditError;
@@ -40,13 +40,8 @@ pub struct Exported {
 ///
 /// # Errors
 /// [`AuditError`] names the file. [`AuditError::Broken`] if the journal is damaged.
-/// [`AuditError::ErasuresWait`] if the keys could decrypt a message that was erased before a restore.
 pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Exported, AuditError> {
     let mut journal = Journal::open(&data.join(JOURNAL), RecordKeys::Beside)?;
-    // [LOG-30]
-    if keys.is_some() && removals::has_erasures(data).map_err(io_at(&data.join(removals::NAME)))? {
-        return Err(AuditError::ErasuresWait { data: data.to_owned() });
-    }
     let log = LogReader::in_folder(data);
     let checkpoint = match &log {
         Some(log) => log.checkpoint()?,

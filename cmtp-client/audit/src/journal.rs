@@ -9,7 +9,7 @@ use cmtp_base::hold_records;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{Base, Commit, header};
 use cmtp_codec::{Entry, PublicKey};
-use cmtp_journal::{Cause, DamagedFile, Item, KeySource, Reader, Step, files};
+use cmtp_journal::{Cause, DamagedFile, Item, KeySource, Reader, Step, files, removals};
 
 use crate::archive::NodeArchive;
 use crate::archived::ArchivedCommits;
@@ -76,8 +76,23 @@ impl Journal {
     /// Opens the journal in `folder`, whichever node it belongs to.
     ///
     /// # Errors
-    /// [`AuditError`] if there is no journal.
+    /// [`AuditError`] if there is no journal. [`AuditError::ErasuresWait`] if the keys could decrypt a message that
+    /// was erased before a restore.
     pub fn open(folder: &Path, keys: RecordKeys) -> Result<Self, AuditError> {
+        let journal = Self::open_with_erased(folder, keys)?;
+        // [LOG-30]
+        if let Some(data) = folder.parent().filter(|_| journal.has_keys()) {
+            let path = data.join(removals::NAME);
+            if removals::has_erasures(data).map_err(|source| AuditError::Io { path, source })? {
+                return Err(AuditError::ErasuresWait { data: data.to_owned() });
+            }
+        }
+        Ok(journal)
+    }
+
+    /// Like [`Self::open`], even if erasures wait. It is for a restore, which shows no message.
+    #[doc(hidden)]
+    pub fn open_with_erased(folder: &Path, keys: RecordKeys) -> Result<Self, AuditError> {
         let retention_lock = hold_records(folder).map(Arc::new);
         let node = files::node_of(folder).map_err(unreadable)?;
         let node = node.ok_or_else(|| AuditError::NoJournal { folder: folder.to_owned() })?;

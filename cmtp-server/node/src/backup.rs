@@ -41,6 +41,7 @@ use crate::backup::tree::LogCopy;
 use crate::erase_closed::finish_in_copy;
 use crate::lag::LagError;
 use crate::peer_files::PEERS;
+use crate::repeat::Removals;
 use crate::replica::is_importing;
 
 /// The summary of a finished backup.
@@ -194,7 +195,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     drop(mined);
     if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
         // The copy may have both the record of an erasure and the keys that it should destroy.
-        finish_in_copy(&journal, keys)?;
+        finish_in_copy(&journal, keys, &mut Removals::default())?;
     }
     let logged = tree.finish(entries).or_else(|error| {
         // The log differs from the entries. If those are damaged, their signatures show where.

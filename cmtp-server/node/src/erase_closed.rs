@@ -1,4 +1,4 @@
-//! Offline erasure, in the data directory of a stopped node or in a backup.
+//! Offline erasure, in the data directory of a stopped node or in a copy of one.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,8 @@ use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::writes::Writes;
 
 use crate::lost_entries::FailOn;
-use crate::recovery::{RecoveredState, derive_rows, replay};
+use crate::recovery::{NodeNotes, RecoveredState, derive_rows, replay};
+use crate::repeat::Removals;
 
 /// Erases messages from a stopped node's journal, as a running node would. Returns one result per
 /// message.
@@ -59,12 +60,7 @@ pub async fn erase_closed(
     // [JRN-22] The index is removed below, and the node would not start without it.
     let recovered = RecoveredState::read(&found, &rows, clock::now(), FailOn::DamagedRecords)?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
-    // The keys may have been rotated while the node was stopped.
-    journal.begin(Arc::clone(&keys), recovered.notes.missing(&keys)?);
-    let secret = keys.derived("erased writes");
-    let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
-    let state = State::new(rows, journal.follow());
-    let eraser = Eraser::new(keys.public(), Arc::clone(&journal), Arc::new(writes), state, None);
+    let eraser = start_eraser(&journal, &keys, rows, &recovered.notes)?;
     // [ERA-9] This process keeps its index in memory, so the file would keep the erased names. The
     // next start rebuilds it.
     let path = data.join(INDEX);
@@ -79,11 +75,30 @@ pub async fn erase_closed(
     erased
 }
 
-/// [ERA-2] Completes, in a backup's journal, the erasures that were recorded while it was made.
+/// Returns the eraser of a journal that no node runs on.
+fn start_eraser(
+    journal: &Arc<Journal>,
+    keys: &Arc<NodeKeys>,
+    rows: state::Rows,
+    notes: &NodeNotes,
+) -> Result<Eraser, EraseError> {
+    // The keys may have been rotated while the node was stopped.
+    journal.begin(Arc::clone(keys), notes.missing(keys)?);
+    let secret = keys.derived("erased writes");
+    let writes = Writes::open(Arc::clone(rows.index()), &secret, 0).map_err(RebuildError::from)?;
+    let state = State::new(rows, journal.follow());
+    Ok(Eraser::new(keys.public(), Arc::clone(journal), Arc::new(writes), state, None))
+}
+
+/// [ERA-2] Completes the erasures that a copied journal records, and repeats those among `lost`.
 ///
-/// Must be called outside a runtime, and with no node running on the backup. Removes its working
+/// Must be called outside a runtime, and with no node running on the copy. Removes its working
 /// files afterwards.
-pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), EraseError> {
+pub(crate) fn finish_in_copy(
+    folder: &Path,
+    keys: &Arc<NodeKeys>,
+    lost: &mut Removals,
+) -> Result<(), EraseError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(|_no_thread| EraseError::Journal(JournalError::Failed))?;
     runtime.block_on(async {
@@ -104,6 +119,11 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
         for Pending { pieces, degree, .. } in erased {
             move_and_destroy(&journal, &index, pieces, degree).await?;
         }
+        if lost.has_erasures() {
+            let notes = NodeNotes::read(&index).map_err(RebuildError::from)?;
+            let eraser = start_eraser(&journal, keys, rows, &notes)?;
+            lost.erase(&eraser, &journal).await?;
+        }
         journal.close();
         Ok::<_, EraseError>(())
     })?;
@@ -120,7 +140,7 @@ fn log_size(folder: &Path) -> u64 {
 
 /// The default of `journal.segment-bytes`.
 const LOG_SIZE: u64 = 64 << 20;
-/// Small, because nothing is written to a backup's write-ahead log.
+/// Small, because only notes are written to a copy's write-ahead log.
 const COPY_LOG: u64 = 64 << 10;
 
 #[cfg(test)]

@@ -1,25 +1,31 @@
 //! [LOG-30] The revocations, removals and erasures that a restore has lost, and that the node repeats.
 //!
-//! `cmtpd restore` finds them in the data that it replaces, and leaves them in a file. The node
-//! journals them before it serves, because only a running node can write its new log.
+//! `cmtpd restore` finds them in the data that it replaces, and erases at once. It leaves the rest in a
+//! file. The node journals that before it serves, because only a running node can write its new log.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
 use cmtp_base::files::{Existing, sync_directory, write_whole};
+use cmtp_client_audit::{self as audit, Next, RecordKeys};
 use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::session::{Message, Random};
 use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
 use cmtp_codec::{Digest, Entry, PublicKey};
-use cmtp_journal::removals::NAME as FILE;
-use cmtp_server_builtin::evidence::erase::EraseError;
+use cmtp_journal::removals::{NAME as FILE, is_erasure};
+use cmtp_server_builtin::evidence::erase::{EraseError, Eraser};
 use cmtp_server_core::access::sessions::Revoked;
-use cmtp_server_core::config::user_ids;
-use cmtp_server_store::journal::{FindError, Named};
+use cmtp_server_core::config::{INDEX, JOURNAL, user_ids};
+use cmtp_server_store::index::Index;
+use cmtp_server_store::journal::{FindError, Journal, Named};
 use cmtp_server_store::ledger::RebuildError;
+use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_spec::EntryType;
 use data_encoding::HEXLOWER;
 
+use crate::erase_closed::finish_in_copy;
 use crate::{Node, NodeError};
 
 /// Lost entries that took access or data away, one per line: the type, a space and the content.
@@ -54,6 +60,12 @@ impl Removals {
         self.0.extend(degree.entry_type().name().map(|name| format!("{name} {seal}")));
     }
 
+    /// Adds the erasures that still wait in the data directory `data`, as far as they can be read.
+    pub fn add_waiting_erasures(&mut self, data: &Path) {
+        let waiting = Self::load(data).unwrap_or_default();
+        self.0.extend(waiting.0.into_iter().filter(|line| is_erasure(line)));
+    }
+
     /// Adds a change to the team.
     pub fn add_change(&mut self, key: PublicKey, change: Change) {
         let entry = TeamEntry { salt: Random([0; 32]), time: 0, key, change }.to_bytes();
@@ -70,10 +82,68 @@ impl Removals {
     pub fn save(&self, data: &Path) -> io::Result<()> {
         let mut all = Self::load(data)?;
         all.0.extend_from_slice(&self.0);
-        if all.0.is_empty() {
-            return Ok(());
+        all.replace(data)
+    }
+
+    /// Removes those that wait in the data directory `data`, and returns them.
+    pub fn take(data: &Path) -> io::Result<Self> {
+        let all = Self::load(data)?;
+        Self::default().replace(data)?;
+        Ok(all)
+    }
+
+    /// Makes them the only ones that wait in the data directory `data`.
+    fn replace(&self, data: &Path) -> io::Result<()> {
+        let file = data.join(FILE);
+        if !self.0.is_empty() {
+            return write_whole(&file, self.0.join("\n").as_bytes(), Existing::Replace);
         }
-        write_whole(&data.join(FILE), all.0.join("\n").as_bytes(), Existing::Replace)
+        match fs::remove_file(file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| sync_directory(data)),
+        }
+    }
+
+    pub(super) fn has_erasures(&self) -> bool {
+        self.0.iter().any(|line| is_erasure(line))
+    }
+
+    /// Repeats the erasures in `journal`. Keeps only those that its messages don't allow, and returns the reasons.
+    pub(super) async fn erase(
+        &mut self,
+        eraser: &Eraser,
+        journal: &Journal,
+    ) -> Result<Vec<EraseError>, EraseError> {
+        let mut left = Vec::new();
+        let mut reasons = Vec::new();
+        for degree in [Degree::Redact, Degree::Forget] {
+            let entry_type = degree.entry_type();
+            let mut lines = Vec::new();
+            let mut names = Vec::new();
+            for line in BTreeSet::from_iter(self.of(entry_type)) {
+                let Some(name) = erased_message(journal, line) else { continue };
+                lines.push(format!("{} {line}", entry_type.name().unwrap_or_default()));
+                names.push(name);
+            }
+            if names.is_empty() {
+                continue;
+            }
+            let results = eraser.erase(names, degree).await?;
+            for (line, result) in lines.into_iter().zip(results) {
+                match result {
+                    // A missing message was lost too.
+                    Ok(_) | Err(EraseError::Find(FindError::Missing(_))) => {}
+                    Err(error @ EraseError::Journal(_)) => return Err(error),
+                    Err(reason) => {
+                        left.push(line);
+                        reasons.push(reason);
+                    }
+                }
+            }
+        }
+        self.0.retain(|line| !is_erasure(line));
+        self.0.extend(left);
+        Ok(reasons)
     }
 
     /// Returns whether one of them removes a key from the team.
@@ -106,16 +176,52 @@ impl Removals {
     }
 }
 
+/// Erases, in the restored data in `data`, each message that a note or a waiting line declares erased.
+///
+/// Returns the number of lines that still wait. A message that was in flight during the backup has to end first, and
+/// [AUD-26] allows no such entry before the new log. Must be called outside a runtime.
+pub fn repeat_erasures(data: &Path) -> io::Result<usize> {
+    let mut removals = Removals::load(data)?;
+    let folder = data.join(JOURNAL);
+    // This saves a replay of the whole journal.
+    if !removals.has_erasures() && !has_erasure_note(&folder).map_err(io::Error::other)? {
+        return Ok(0);
+    }
+    let keys = Arc::new(NodeKeys::load(data).map_err(io::Error::other)?);
+    // [ERA-9] The recovery of a member's backup has made one.
+    Index::remove(&data.join(INDEX))?;
+    finish_in_copy(&folder, &keys, &mut removals).map_err(io::Error::other)?;
+    removals.replace(data)?;
+    Ok(removals.0.iter().filter(|line| is_erasure(line)).count())
+}
+
+/// Returns whether the journal in `folder` records an erasure. A note from an archive leaves a backup's keys intact.
+fn has_erasure_note(folder: &Path) -> Result<bool, audit::AuditError> {
+    let mut journal = audit::Journal::open(folder, RecordKeys::Beside)?.past_damage().only_notes();
+    loop {
+        match journal.read()? {
+            Next::Commit(commit) => {
+                if commit.pieces.iter().any(|it| Degree::of(it.entry.entry_type).is_some()) {
+                    return Ok(true);
+                }
+            }
+            Next::End | Next::Broken { .. } => return Ok(false),
+            _ => {}
+        }
+    }
+}
+
 impl Node {
     /// Repeats the removals that wait in the data directory. An interrupted call can be repeated.
     pub(super) async fn repeat_removals(&self) -> Result<(), NodeError> {
         let failed = |source: io::Error| NodeError::Repeat { path: self.data.join(FILE), source };
-        let removals = Removals::waiting_in(&self.data)?;
+        let mut removals = Removals::waiting_in(&self.data)?;
         if removals.0.is_empty() {
             return Ok(());
         }
         let sessions = &self.pipeline.iam.sessions;
-        let (mut revocations, mut members, mut erasures) = (0, 0, 0);
+        let mut revocations = 0;
+        let mut members = 0;
         if removals.of(EntryType::REVOKED).any(|line| line == ALL_SESSIONS) {
             let open = sessions.page(None, usize::MAX).into_iter();
             let names = Vec::from_iter(open.map(|(name, ..)| name));
@@ -134,46 +240,29 @@ impl Node {
                 members += 1;
             }
         }
-        for degree in [Degree::Redact, Degree::Forget] {
-            let names =
-                removals.of(degree.entry_type()).filter_map(|line| self.erased_message(line));
-            let names = Vec::from_iter(names);
-            if names.is_empty() {
-                continue;
-            }
-            let erased = self.backends.local.shared.eraser.erase(names, degree).await;
-            for result in erased.map_err(|it| failed(io::Error::other(it)))? {
-                match result {
-                    Ok(_) => erasures += 1,
-                    // The message was lost too.
-                    Err(EraseError::Find(FindError::Missing(_))) => {}
-                    Err(error) => {
-                        tracing::error!(%error, "can't repeat an erasure; the data is readable")
-                    }
-                }
-            }
+        let eraser = &self.backends.local.shared.eraser;
+        let reasons = removals.erase(eraser, &self.pipeline.ledger.journal).await;
+        for error in reasons.map_err(|it| failed(io::Error::other(it)))? {
+            tracing::error!(%error, "can't repeat an erasure; the data is readable");
         }
-        tracing::info!(revocations, members, erasures, "repeated the removals since the backup");
-        fs::remove_file(self.data.join(FILE))
-            .and_then(|()| sync_directory(&self.data))
-            .map_err(failed)
+        tracing::info!(revocations, members, "repeated the removals since the backup");
+        Removals::default().replace(&self.data).map_err(failed)
     }
+}
 
-    /// Returns the message of a line `SEAL` or `SEAL FIRST ID`. One that was in flight during the backup has
-    /// another seal now.
-    fn erased_message(&self, line: &str) -> Option<Named> {
-        let mut names = line.split(' ').map(Named::parse);
-        let seal = names.next()??;
-        let (Some(Some(Named::Entry(first))), Some(Some(Named::Id(id)))) =
-            (names.next(), names.next())
-        else {
-            return Some(seal);
-        };
-        let entries = self.pipeline.ledger.journal.follow().entries(first, 1).unwrap_or_default();
-        let entry = entries.first().and_then(Entry::from_bytes);
-        let is_same = entry.is_some_and(|it| it.is_of_message() && it.message_id == id);
-        Some(if is_same { Named::Entry(first) } else { seal })
-    }
+/// Returns the message of a line `SEAL` or `SEAL FIRST ID`. One that was in flight during the backup has
+/// another seal now.
+fn erased_message(journal: &Journal, line: &str) -> Option<Named> {
+    let mut names = line.split(' ').map(Named::parse);
+    let seal = names.next()??;
+    let (Some(Some(Named::Entry(first))), Some(Some(Named::Id(id)))) = (names.next(), names.next())
+    else {
+        return Some(seal);
+    };
+    let entries = journal.follow().entries(first, 1).unwrap_or_default();
+    let entry = entries.first().and_then(Entry::from_bytes);
+    let is_same = entry.is_some_and(|it| it.is_of_message() && it.message_id == id);
+    Some(if is_same { Named::Entry(first) } else { seal })
 }
 
 /// Returns the part of a lost change that takes rights away from `team`.

@@ -239,8 +239,21 @@ class Restores(Single):
         stream.read()
         self.erase_ada()
         self.node.stop()
-        self.node.cmtpd("restore", self.folder / "backup")
+        self.assertIn("only a running node can erase", self.node.cmtpd("restore", self.folder / "backup").stdout)
+        self.assertIn("start it first", self.cmtp("audit", "search", self.node.data, "--text", "private", code=2).stderr)
         self.node.start()
+        self.assertEqual(self.cmtp("audit", "search", self.node.data, "--text", "private").stdout, "")
+
+    def test_an_archived_erasure_destroys_the_keys_of_the_backup(self):
+        # [LOG-30] [ERA-2]
+        self.start()
+        self.node.call(self.ada, b"private")
+        self.node.cmtpd("backup", self.folder / "backup")
+        self.assertIn("api_key/ada", self.cmtp("audit", "search", self.folder / "backup", "--text", "private").stdout)
+        self.erase_ada()
+        self.node.wait_for_archive()
+        self.lose_disk()
+        self.node.cmtpd("restore", self.folder / "backup")
         self.assertEqual(self.cmtp("audit", "search", self.node.data, "--text", "private").stdout, "")
 
     def test_an_erasure_whose_note_was_not_uploaded_is_recorded_again(self):

@@ -1,4 +1,4 @@
-//! [LOG-30] The file in which a restore leaves the lost removals, until the node starts and repeats them.
+//! [LOG-30] The file in which a restore leaves the lost removals that only the node's start can repeat.
 
 use std::path::Path;
 use std::{fs, io};
@@ -17,6 +17,11 @@ pub fn has_erasures(data: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         text => text?,
     };
+    Ok(text.lines().any(is_erasure))
+}
+
+/// Returns whether a line of the file is an erasure.
+pub fn is_erasure(line: &str) -> bool {
     let erasures = [Degree::Redact, Degree::Forget].map(|it| it.entry_type().name());
-    Ok(text.lines().any(|line| erasures.contains(&line.split(' ').next())))
+    erasures.contains(&line.split(' ').next())
 }

@@ -206,7 +206,7 @@ fn later_changes(restored: &Restored) -> Vec<String> {
         lines.push(format!("  these API keys keep their later groups: {names}"));
     }
     lines.push(match restored.knows_removals {
-        true => "  later revocations, erasures and removals of members still apply once the node has started, and so do the last peers and policies",
+        true => "  later revocations, erasures and removals of members still apply, and so do the last peers and policies",
         false if restored.has_archived_removals => "  the archive has the revocations, erasures, removals of members and changes of peers and policies until then; repeat later ones",
         false => "  the replaced data is missing or damaged, so repeat each later erasure, block and change of members, peers, policies or API keys",
     }.to_owned());

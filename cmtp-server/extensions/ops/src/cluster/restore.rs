@@ -31,7 +31,7 @@ use cmtp_server_node::backup::files::{chown_tree, copy_dir};
 use cmtp_server_node::backup::{BackedUp, copy_data, mark_as_copy};
 use cmtp_server_node::keys::{EMPTY_MARK, rotate};
 use cmtp_server_node::peer_files::PEERS;
-use cmtp_server_node::repeat::Removals;
+use cmtp_server_node::repeat::{Removals, repeat_erasures};
 use cmtp_server_store::api_keys::ApiKeyFile;
 use cmtp_server_store::clock;
 use cmtp_server_store::journal::last_time;
@@ -247,6 +247,8 @@ impl Restore<'_> {
         let watched = own.as_ref().filter(|_| !options.is_test);
         let stopped = watched.map(|it| Stopped::watch(it, options.on_wait)).transpose()?;
         let Copied { tree: copied, signer, damaged } = self.copy(own.as_ref())?;
+        // The journal can't be read while an erasure waits beside it.
+        let waiting = Removals::take(staging).map_err(at(staging))?;
         let mut keys = NodeKeys::load_or_create(staging)?;
         // A backup that has lost its online keys looks like one of the first format.
         newest_checkpoint(&staging.join(LOG), &keys).map_err(RestoreError::ForeignLog)?;
@@ -278,7 +280,6 @@ impl Restore<'_> {
             )
         };
         extended.warnings.extend(damaged.iter().map(warning));
-        extended.erasures.save(staging).map_err(at(staging))?;
         mark_as_copy(staging, extended.tree.size).map_err(at(staging))?;
         let last_entry = last_time(&staging.join(JOURNAL), &keys.public()).map_err(at(staging))?;
         extended.warnings.extend(stopped.as_ref().and_then(|it| it.warning(last_entry)));
@@ -318,6 +319,8 @@ impl Restore<'_> {
         // [ARC-17] A rehearsal listens only on loopback addresses.
         let is_bare_test = options.is_test && !has_source && !options.drops_api_keys;
         let keeps_api_keys = options.keeps_api_keys || is_bare_test;
+        waiting.save(staging).map_err(at(staging))?;
+        extended.erasures.save(staging).map_err(at(staging))?;
         let Doubtful { removed: removed_api_keys, unconfirmed, regrouped } =
             removed.apply(staging, keeps_api_keys).map_err(at(staging))?;
         extended.warnings.extend(unconfirmed_warning(&unconfirmed, keeps_api_keys));
@@ -326,6 +329,8 @@ impl Restore<'_> {
         self.set_archive()
             .and_then(|()| keep_root_key_location(&earlier, staging))
             .map_err(at(staging))?;
+        // The final keys sign its notes. It precedes the swap, so no crash leaves erased calls in place.
+        extended.warnings.extend(self.erase(!damaged.is_empty())?);
         chown_tree(staging, data)?;
         platform::sync_tree(staging).map_err(at(staging))?;
         // The node may have started during the download.
@@ -350,6 +355,25 @@ impl Restore<'_> {
             is_test: options.is_test,
             replaced: None,
         })
+    }
+
+    /// [LOG-30] Repeats the erasures. Returns a warning if some have to wait for the node's start.
+    fn erase(self, is_damaged: bool) -> Result<Option<String>, RestoreError> {
+        match repeat_erasures(self.staging) {
+            Ok(0) => Ok(None),
+            Ok(left) => Ok(Some(format!(
+                "the backup has {} that only a running node can erase again; start the node before you read or copy its data",
+                count(left, "erased call", "erased calls")
+            ))),
+            // The damaged backup may be the only one.
+            Err(error) if is_damaged => Ok(Some(format!(
+                "erased calls may stay on disk until you repair the journal and start the node: {error}"
+            ))),
+            Err(error) => {
+                let error = io::Error::other(format!("can't repeat the erasures: {error}"));
+                Err(at(self.staging)(error))
+            }
+        }
     }
 
     /// [LOG-30] Fails unless the operator has chosen to keep or to drop the access that may have been removed.

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -15,7 +15,7 @@ use cmtp_client_audit::archive::{Contents, NodeArchive, Seeker};
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{Commit, Expired, Expiry, Record};
-use cmtp_journal::{Cause, DamagedFile, ErasedEntries, LOST_KEYS, files, removals};
+use cmtp_journal::{Cause, DamagedFile, ErasedEntries, LOST_KEYS, files};
 use cmtp_view::value;
 
 use crate::commands::audit::bucket::{self, NodeChoice};
@@ -82,7 +82,6 @@ impl Commits {
             return Ok(Self::of_archive(node, Rc::new(Progress::new(None))));
         }
         check_unpacked(&source.path)?;
-        warn_of_waiting_erasures(&source.path);
         let journal = open_journal(&source.path, source.keys.clone()).map_err(Failure::usage)?;
         let progress = Rc::new(progress::bar(&source.path));
         Ok(Self { keys: source.keys.clone(), ..Self::new(journal.past_damage(), progress) })
@@ -265,17 +264,6 @@ pub(super) fn check_unpacked(source: &Path) -> Outcome<()> {
         )));
     }
     Ok(())
-}
-
-/// [LOG-30] Warns if `source` still has erased calls. It warns only once, because a command may make several passes.
-pub(super) fn warn_of_waiting_erasures(source: &Path) {
-    static WARNED: Once = Once::new();
-    if removals::has_erasures(source).unwrap_or(false) {
-        let warning = AuditError::ErasuresWait { data: source.to_owned() };
-        WARNED.call_once(|| {
-            say!("cmtp: warning: {warning}");
-        });
-    }
 }
 
 /// Adds advice if the cause is a file of `keys` that is shorter than its archive.

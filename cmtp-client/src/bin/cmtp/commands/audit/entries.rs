@@ -13,7 +13,7 @@ use cmtp_spec::{EntryType, Opcode};
 use cmtp_view::value::count;
 
 use crate::commands::audit::commits::pruned_note;
-use crate::commands::audit::commits::{check_unpacked, explain_keys, warn_of_waiting_erasures};
+use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::progress::ticking;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
@@ -143,7 +143,6 @@ impl Selection {
         let has_text = text.is_some();
         filter.text = text;
         check_unpacked(&self.source)?;
-        warn_of_waiting_erasures(&self.source);
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();

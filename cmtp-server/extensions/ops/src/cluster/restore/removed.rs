@@ -11,11 +11,12 @@ use cmtp_base::files::directory_of;
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive};
 use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::http::ApiName;
-use cmtp_codec::journal::SettingReader;
+use cmtp_codec::journal::{Commit, Degree, SettingReader};
 use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_server_core::config::{JOURNAL, split_api_keys};
 use cmtp_server_node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
+use cmtp_server_node::backup::is_copy;
 use cmtp_server_node::repeat::Removals;
 use cmtp_server_store::api_keys::{ApiKey, ApiKeyFault, ApiKeyFile};
 use cmtp_server_store::clock::{self, Micros};
@@ -80,6 +81,7 @@ impl Removed {
         let mut newest = None;
         for directory in directories {
             removed.add_users(directory);
+            removed.entries.add_waiting_erasures(directory);
             let last = removed.read_journal(directory, node, since);
             newest = newest.max(last);
             let gap =
@@ -282,15 +284,19 @@ impl Removed {
 
     /// Returns the time of the last entry, if the journal is intact.
     fn read_journal(&mut self, directory: &Path, node: PublicKey, since: u64) -> Option<u64> {
-        let journal = Journal::open(&directory.join(JOURNAL), RecordKeys::Beside).ok();
+        let journal = Journal::open_with_erased(&directory.join(JOURNAL), RecordKeys::Beside).ok();
         let mut journal = journal.filter(|it| it.node() == node)?;
         let mut settings = SettingReader::default();
         let mut is_intact = true;
         let mut last = 0;
+        let is_unstarted = is_copy(directory);
         loop {
             match journal.read().ok()? {
                 Next::Commit(commit) => {
-                    last = commit.time;
+                    // An earlier restore's own notes don't show that its data is current.
+                    if !is_unstarted || commit.time <= since || !has_only_offline_notes(&commit) {
+                        last = commit.time;
+                    }
                     self.follows_backup |= last == since;
                     for record in &commit.pieces {
                         let setting = settings.read(record).and_then(|it| it.content);
@@ -311,6 +317,12 @@ impl Removed {
             }
         }
     }
+}
+
+/// [AUD-26] Returns whether `commit` could have been written without a running node.
+fn has_only_offline_notes(commit: &Commit) -> bool {
+    let mut types = commit.pieces.iter().map(|it| it.entry.entry_type);
+    types.all(|it| it == EntryType::KEYS || Degree::of(it).is_some())
 }
 
 /// Returns the team of the node in `data`, without its names.
