@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ pub struct Readings {
     pub folded: Vec<Fqmn>,
     /// The targets that a peer's response may reveal. The caller must be permitted to read them all.
     pub revealed: Option<Pattern>,
-    /// The targets that a request may reach without the forwarder knowing which. No `forbid` may match any.
+    /// The targets that a request may reach without the forwarder knowing which.
     unresolved: Vec<Pattern>,
     /// The number of targets at the start of `folded` that have the case of the request.
     unfolded: usize,
@@ -123,20 +124,45 @@ impl Readings {
         }
     }
 
-    /// [MSH-31] Returns the decision of a `forbid` that could apply to a request to `target`, if only the
-    /// peer can resolve the request.
+    /// [MSH-31] Returns a denial if only the peer can resolve a request to `target`, and the policies
+    /// exclude a target that it may reach. The denial names the `forbid`, or the permits with an exception.
     pub fn denied_unresolved(
         &self,
         target: &Fqmn,
         policies: &Policies,
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
     ) -> Option<Arc<Decision>> {
-        let with_action = |read: Fqmn| match target.is_write() {
-            true => Fqmn::parse_target(&read.target().replacen(':', "W:", 1)).ok(),
-            false => Some(read),
+        let decide_name = |name: &str| {
+            let colon = if target.is_write() { "W:" } else { ":" };
+            Fqmn::parse_target(&name.replacen(':', colon, 1)).ok().map(|it| decide(&it))
         };
-        let reads = self.unresolved.iter().flat_map(|it| policies.representatives(it));
-        reads.filter_map(with_action).map(|it| decide(&it)).find(|it| it.is_forbidden())
+        let mut unpermitted = Vec::new();
+        for reached in self.unresolved.iter().flat_map(|it| policies.representatives(it)) {
+            match decide_name(reached.target()) {
+                Some(decision) if decision.is_forbidden() => return Some(decision),
+                Some(decision) if !decision.is_allowed => unpermitted.push(reached),
+                _ => {}
+            }
+        }
+        if unpermitted.is_empty() {
+            return None;
+        }
+        // A permit changes its result only at a resource that it names. That resource is an exception
+        // if the permit allows an unnamed sibling.
+        let has_exception = |id: &String| {
+            let resources = policies.resources_of(id);
+            resources.iter().any(|resource| {
+                let Some(sibling) = unnamed_sibling(resource, resources) else { return false };
+                // A `forbid` hides whether the permit is satisfied.
+                decide_name(&sibling).is_none_or(|it| it.is_forbidden() || it.policies.contains(id))
+                    && unpermitted.iter().any(|it| is_in(it, resource))
+            })
+        };
+        let decisions = iter::once(target).chain(&self.required).map(&decide);
+        let allowed = decisions.filter(|it| it.is_allowed);
+        let permits = BTreeSet::from_iter(allowed.map(|it| it.policies.clone()));
+        let ids = permits.into_iter().find(|ids| ids.iter().all(has_exception))?;
+        Some(Arc::new(Decision { is_allowed: false, policies: ids }))
     }
 
     /// [HTP-32] Adds the path in the header `destination`, to which WebDAV copies or moves.
@@ -324,6 +350,18 @@ fn aliased(inner: &Fqmn) -> &'static [&'static str] {
 /// Returns the pattern of the targets below `parent` at the peer of `target`.
 fn below(target: &ForwardedTarget, parent: &str) -> Option<Pattern> {
     Pattern::parse(&format!("{}:{}:{parent}:**", Opcode::P, target.peer.multibase())).ok()
+}
+
+/// Returns a name with the parent of `resource` that is not in `named`. An opcode has no parent.
+fn unnamed_sibling(resource: &str, named: &[String]) -> Option<String> {
+    let (parent, _) = resource.rsplit_once(':')?;
+    (0..=named.len()).map(|number| format!("{parent}:{number}")).find(|it| !named.contains(it))
+}
+
+/// Returns whether the target `read` is `resource` or is below it.
+fn is_in(read: &Fqmn, resource: &str) -> bool {
+    let rest = read.target().strip_prefix(resource);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 
 /// Returns the paths in the header `destination`.

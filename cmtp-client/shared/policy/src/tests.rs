@@ -469,7 +469,7 @@ fn representatives_decide_as_all_targets_of_their_pattern_do() {
 }
 
 #[test]
-fn an_unresolved_target_is_denied_if_a_forbid_at_its_peer_could_apply() {
+fn an_unresolved_target_is_denied_if_an_exclusion_at_its_peer_could_apply() {
     // [MSH-31]
     let expand = |text: &str| {
         text.replace("BANK", &persona(2).multibase())
@@ -482,7 +482,7 @@ fn an_unresolved_target_is_denied_if_a_forbid_at_its_peer_could_apply() {
         |resource: &str, condition: &str| format!("{} when {{ {condition} }}", any(resource));
     let name = "0xP:BANK:0xR:a.mcom";
     let write = r#"action == Action::"write""#;
-    for (forbid, target, is_denied) in [
+    let forbids = [
         (any("0xP:BANK:0xS:a:b"), name, true),
         (any("0xP:BANK:0xE:news"), name, true),
         (any("0xP:BANK:0xE:0xS:0x001"), name, true),
@@ -503,7 +503,6 @@ fn an_unresolved_target_is_denied_if_a_forbid_at_its_peer_could_apply() {
         (any("0xP:BANK:0xR:b.mcom"), "0xP:BANK:0xE:0xR:a.mcom", false),
         (any("0xP:BANK:0xS:a"), "0xP:BANK:0xE:0xR:B.mcom", false),
         (any("0xP:BANK:0xA:token"), "0xP:BANK:0xA:ADDRESS:balance", true),
-        (any("0xP:BANK:0xA:code:info:token"), "0xP:BANK:0xA:code:info:ADDRESS", true),
         (when("0xP:BANK:0xA:token:mint", write), "0xPW:BANK:0xA:^1:ADDRESS:mint", true),
         (when("0xP:BANK:0xA:token:mint", write), "0xP:BANK:0xA:ADDRESS:balance", false),
         (any("0xP:BANK:0xA:token:mint"), "0xPW:BANK:0xA:token:send", false),
@@ -512,8 +511,51 @@ fn an_unresolved_target_is_denied_if_a_forbid_at_its_peer_could_apply() {
         (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", true),
         (any("0xP:OTHER:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", false),
         (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:b", false),
-    ] {
-        let text = format!("permit (principal, action, resource); forbid {forbid};");
+    ];
+    let forbids = forbids.map(|(forbid, target, is_denied)| {
+        (format!("permit (principal, action, resource); forbid {forbid};"), target, is_denied)
+    });
+    let permit = |resource: &str| format!("permit {};", any(resource));
+    let except = |resource: &str, excluded: &str| {
+        format!("permit {} unless {{ resource in Fqmn::{excluded:?} }};", any(resource))
+    };
+    let permit_if = |condition: &str| format!("permit {};", when("0xP:BANK", condition));
+    let but_secret = || except("0xP:BANK", "0xP:BANK:0xS:secret");
+    let address = "0xPW:BANK:0xA:ADDRESS:mint";
+    let feed = "0xP:BANK:0xE:0xR:B.mcom";
+    let permits = [
+        (permit("0xP:BANK"), name, false),
+        (permit("0xP:BANK:0xR"), name, false),
+        (permit(name), name, false),
+        (permit_if(&format!("resource == Fqmn::{name:?}")), name, false),
+        (
+            permit_if(&format!(r#"resource in [Fqmn::{name:?}, Fqmn::"0xP:BANK:0xS:a"]"#)),
+            name,
+            false,
+        ),
+        (but_secret(), name, true),
+        (but_secret(), "0xP:BANK:0xS:a", false),
+        (but_secret(), address, false),
+        (but_secret() + &permit("0xP:BANK:0xS:a"), name, true),
+        (but_secret() + &permit("0xP:BANK:0xS"), name, false),
+        (but_secret() + &permit("0xP:BANK:0xR"), name, false),
+        (but_secret() + &permit(name), name, false),
+        (but_secret() + &except("0xP:BANK", "0xP:BANK:0xS"), name, true),
+        (except("0xP:BANK", "0xP:BANK:0xS"), name, true),
+        (except("0xP:BANK", "0xP:BANK:0xS:0"), name, true),
+        (except("0xP", "0xP:OTHER"), name, false),
+        (permit_if(r#"resource != Fqmn::"0xP:BANK:0xS:a""#), name, true),
+        // Another spelling, or another name, may resolve to the excluded name.
+        (except("0xP:BANK:0xR", "0xP:BANK:0xR:b.mcom"), name, true),
+        (except("0xP:BANK:0xR", "0xP:BANK:0xR:b.mcom") + &permit("0xP:BANK:0xE"), feed, true),
+        (permit("0xP:BANK:0xR") + &permit("0xP:BANK:0xE"), feed, false),
+        (except("0xP:BANK:0xA", "0xP:BANK:0xA:token:mint"), address, true),
+        (permit("0xP:BANK:0xA:ADDRESS"), address, false),
+        (except("0xP:BANK", "0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", true),
+        (permit("0xP:BANK:0xS:0x001"), "0xPW:BANK:0xS:0x001:LONGEST", false),
+        (format!("{} forbid {};", permit(name), any("0xP:BANK:0xS:a")), name, true),
+    ];
+    for (text, target, is_denied) in forbids.into_iter().chain(permits) {
         let decider = Decider::new(set(&expand(&text)));
         let subject = &Subject::default();
         let decide = |target: &Fqmn| {

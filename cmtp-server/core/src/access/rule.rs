@@ -67,7 +67,7 @@ impl Access<'_> {
             let detail = format!("a peer's list or feed needs permission to read all of {all}");
             return Err(Refusal::forbidden(detail + "; name a narrower target, or get access"));
         }
-        // [MSH-31] A forwarder MUST reject a request that it cannot resolve if a `forbid` could apply.
+        // [MSH-31] A forwarder MUST reject a request that it cannot resolve if an exclusion could apply.
         let policies = self.policy_caller.policies.policies();
         if let Some(decision) =
             readings.denied_unresolved(target, policies, |it| self.policy_caller.decide(it))
