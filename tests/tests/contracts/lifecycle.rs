@@ -52,6 +52,28 @@ async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {
     }
 }
 
+#[tokio::test]
+async fn no_target_under_code_accepts_an_address() {
+    // [CON-2]
+    let node = start("");
+    let ada = Person::new(&node, ALL).await;
+    ada.install("own", "probe", json!({})).await;
+    let record = ada.json("0xA:code:info:own", json!({})).await;
+    let address = record["address"].as_str().unwrap();
+    for parent in [
+        "0xA:code:info",
+        "0xA:code:list",
+        "0xAW:code:instantiate",
+        "0xAW:code:announce",
+        "0xAW:code:upgrade",
+        "0xAW:code:pause",
+        "0xAW:code:resume",
+        "0xAW:code:forget",
+    ] {
+        has(&ada.says(&format!("{parent}:{address}"), "{}").await, "400 under code");
+    }
+}
+
 #[test]
 fn a_session_deploys_only_if_the_node_offers_that_explicitly() {
     // [CON-1]

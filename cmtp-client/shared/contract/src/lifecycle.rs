@@ -62,7 +62,7 @@ impl Call {
         requested: &Request,
     ) -> Result<(Option<Code>, Bytes), Stop> {
         let Request { verb, contract: name, body, .. } = requested;
-        // Addresses are rejected, so that policies need to match only one spelling.
+        // [CON-2] An address MUST be rejected, so that policies need to match only one spelling.
         if is_address(name) {
             return Err(Stop::failed("under code a contract goes by its name, not its address"));
         }
