@@ -43,6 +43,10 @@ async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
     // [HTP-15] An older forwarder would not have found this path's readings.
     let dotted = mesh.send(with("0xS:orders:./a", "http-path", "/.%2Fa")).await;
     assert_eq!(dotted.status(), Status::BAD_REQUEST);
+    // This key is valid at the peer, but has too many elements for the prefix.
+    let deep = format!(r#"[{{"key": "{}", "value": "1"}}]"#, ["a"; 29].join(":"));
+    let deep = mesh.send(with("0xSW:0x001", "verb", "batch").body(deep)).await;
+    assert_eq!((deep.status(), deep.refused_at()), (Status::BAD_REQUEST, Some(Step::FORWARD)));
     let other = with("0xSW:0x001", "verb", "batch").body(r#"[{"key": "Limit", "value": "1"}]"#);
     assert!(mesh.send(other).await.is_success());
     let explain =

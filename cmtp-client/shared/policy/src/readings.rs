@@ -26,6 +26,8 @@ pub struct Readings {
     pub folded: Vec<Fqmn>,
     /// The targets that a peer's response may reveal. The caller must be permitted to read them all.
     pub revealed: Option<Pattern>,
+    /// Whether a target that would be `required` exceeds a limit under the peer's prefix.
+    pub has_overlong_target: bool,
     /// The targets that a request may reach without the forwarder knowing which.
     unresolved: Vec<Pattern>,
     /// The number of targets at the start of `folded` that have the case of the request.
@@ -109,6 +111,7 @@ impl Readings {
             named.inspect_err(|_| has_unnamed.set(true)).ok()
         };
         let required = keys.chain(followed).chain(methods).filter_map(outer).collect();
+        let has_overlong_target = has_unnamed.take();
         let mut folded = Vec::from_iter(paths.required.into_iter().filter_map(outer));
         let unfolded = folded.len();
         folded.extend(paths.folded.into_iter().filter_map(outer));
@@ -117,6 +120,7 @@ impl Readings {
             required,
             folded,
             revealed: revealed(target, origin),
+            has_overlong_target,
             unresolved: parents.iter().filter_map(|parent| below(target, parent)).collect(),
             unfolded,
             is_path: paths.is_path && !is_batch,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Digest, Field, Fqmn, Layer, Pattern, PolicyFiles, PublicKey, Salt, SigningKey};
-use cmtp_spec::{Step, limits};
+use cmtp_codec::{Digest, Fqmn, Pattern, PolicyFiles, PublicKey, SigningKey};
+use cmtp_spec::limits;
 
 use super::*;
 
@@ -475,7 +475,7 @@ fn an_unresolved_target_is_denied_if_an_exclusion_at_its_peer_could_apply() {
         text.replace("BANK", &persona(2).multibase())
             .replace("OTHER", &persona(3).multibase())
             .replace("ADDRESS", &format!("0x{}", "a".repeat(40)))
-            .replace("LONGEST", &["a"; 28].join(":"))
+            .replace("DEEP", &["a"; 29].join("/"))
     };
     let any = |resource: &str| format!("(principal, action, resource in Fqmn::{resource:?})");
     let when =
@@ -507,10 +507,10 @@ fn an_unresolved_target_is_denied_if_an_exclusion_at_its_peer_could_apply() {
         (when("0xP:BANK:0xA:token:mint", write), "0xP:BANK:0xA:ADDRESS:balance", false),
         (any("0xP:BANK:0xA:token:mint"), "0xPW:BANK:0xA:token:send", false),
         (any("0xP:BANK:0xS:a"), "0xPW:BANK:0xA:ADDRESS:mint", false),
-        // The batch's key has too many elements for the prefix.
-        (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", true),
-        (any("0xP:OTHER:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", false),
-        (any("0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:b", false),
+        // A reading of the path has too many elements for the prefix.
+        (any("0xP:BANK:0xS:api:a"), "0xP:BANK:0xS:api:DEEP", true),
+        (any("0xP:OTHER:0xS:api:a"), "0xP:BANK:0xS:api:DEEP", false),
+        (any("0xP:BANK:0xS:api:a"), "0xP:BANK:0xS:api:b/c", false),
     ];
     let forbids = forbids.map(|(forbid, target, is_denied)| {
         (format!("permit (principal, action, resource); forbid {forbid};"), target, is_denied)
@@ -551,8 +551,6 @@ fn an_unresolved_target_is_denied_if_an_exclusion_at_its_peer_could_apply() {
         (permit("0xP:BANK:0xR") + &permit("0xP:BANK:0xE"), feed, false),
         (except("0xP:BANK:0xA", "0xP:BANK:0xA:token:mint"), address, true),
         (permit("0xP:BANK:0xA:ADDRESS"), address, false),
-        (except("0xP:BANK", "0xP:BANK:0xS:0x001:a"), "0xPW:BANK:0xS:0x001:LONGEST", true),
-        (permit("0xP:BANK:0xS:0x001"), "0xPW:BANK:0xS:0x001:LONGEST", false),
         (format!("{} forbid {};", permit(name), any("0xP:BANK:0xS:a")), name, true),
     ];
     for (text, target, is_denied) in forbids.into_iter().chain(permits) {
@@ -562,13 +560,9 @@ fn an_unresolved_target_is_denied_if_an_exclusion_at_its_peer_could_apply() {
             let granted = GrantedBy::Session;
             decider.decide(&Question { principal: persona(1), subject, granted, target })
         };
-        let salt = Salt([0; 16]);
-        let batch = Layer::new(Step::ORIGIN, persona(1), 0, salt)
-            .with_public(Field::new("verb", "batch").unwrap())
-            .with_body(salt, r#"[{"key": "k", "value": "1"}]"#);
         let target = Fqmn::parse(&expand(target)).unwrap();
         let forwarded = ForwardedTarget::parse(target.target()).unwrap();
-        let readings = Readings::at_peer(&forwarded, Some(&batch), Vec::new());
+        let readings = Readings::at_peer(&forwarded, None, Vec::new());
         let denied = readings.denied_unresolved(&target, decider.policies(), decide);
         assert_eq!(denied.is_some(), is_denied, "{target} under {text}");
     }

@@ -62,6 +62,10 @@ impl Access<'_> {
         {
             return Err(Refusal::bad_request(cause.to_string()));
         }
+        // [MSH-28] No scope or policy can name such a target.
+        if readings.has_overlong_target {
+            return Err(Refusal::bad_request("a key is too long for a target at a peer"));
+        }
         // [MSH-30] A forwarder cannot filter a signed response.
         if let Some(all) = readings.revealed.as_ref().filter(|it| !self.may_read_all(it)) {
             let detail = format!("a peer's list or feed needs permission to read all of {all}");
@@ -74,7 +78,7 @@ impl Access<'_> {
         {
             return Err(Refusal::forbidden(format!(
                 "only the peer can resolve this request, and policies of this node deny you some of its \
-                 targets: {}; call the target itself, without an alias or an overlong key or path",
+                 targets: {}; call the target itself, without an alias or an overlong path",
                 decision.named().join(" ")
             )));
         }
