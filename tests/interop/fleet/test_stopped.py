@@ -99,21 +99,20 @@ class Stopped(Fleet):
             on_node = node.cmtpd("erase", "--forget", "--this-node", *filters, code=None, **options)
             for done in on_fleet, on_node:
                 self.assertEqual(done.returncode, int("the clock has been ahead" in done.stderr), done.both)
-            self.assertEqual(on_fleet.returncode, on_node.returncode, period)
-            return on_fleet.returncode == 1
+            return on_fleet.returncode, on_node.returncode
 
         node.call(self.ada, b"private")
         node.stop()
-        # To a command whose clock is behind, the journal is ahead.
+        # To a node whose clock is behind, the journal is ahead. A fleet's command uses the storage's clock.
         behind = self.clock("-10m")
-        self.assertFalse(fails(environment=behind))
-        self.assertTrue(fails("--until", "0s", environment=behind))
-        self.assertFalse(fails("--until", "5m"))
+        self.assertEqual(fails(environment=behind), (0, 0))
+        self.assertEqual(fails("--until", "0s", environment=behind), (0, 1))
+        self.assertEqual(fails("--until", "5m"), (0, 0))
         # The node's clock is set back. The command's clock has passed the date of the next call.
         node.start(**behind).call(self.ada, b"private")
         node.stop()
-        self.assertEqual([fails("--since", it) for it in ("5m", "0s")], [True, False])
-        self.assertEqual([fails("--until", it) for it in ("5m", "0s")], [True, False])
+        self.assertEqual([fails("--since", it) for it in ("5m", "0s")], [(1, 1), (0, 0)])
+        self.assertEqual([fails("--until", it) for it in ("5m", "0s")], [(1, 1), (0, 0)])
         refused = self.fleet("erase", "--text", "private", "--until", "5m", "--yes", code=1)
         self.assertIn("nothing was erased", refused.stderr)
         self.assertEqual(self.status()["erasures"], [])

@@ -5,9 +5,10 @@
 //! it, the date selects correctly.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::ops::RangeInclusive;
 
-use cmtp_client_audit::search::{ErasureMatch, Filter, Request, Scan};
+use cmtp_client_audit::search::{Content, ErasureMatch, Filter, Request, Scan};
 use cmtp_client_audit::{AuditError, Journal, Next};
 use cmtp_codec::Link;
 use cmtp_codec::display::count;
@@ -21,12 +22,13 @@ pub(crate) struct PostdatedCalls<'a> {
     filter: &'a Filter,
     api: Option<&'a ApiName>,
     credentials: &'a BTreeSet<String>,
+    history: ClockHistory,
     /// Each call's message ID, and the times at which it may have been made.
     calls: Vec<([u8; 16], RangeInclusive<u64>)>,
 }
 
 /// The times of a message's first record. A filter selects by that record.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Times {
     index: u64,
     date: u64,
@@ -35,48 +37,75 @@ struct Times {
 }
 
 /// The evidence of a wrong clock in one journal.
+#[derive(Default)]
 struct ClockHistory {
-    /// Each entry at which the clock went back, with its new time. This program's own time counts as the last.
+    /// Each entry at which the clock went back, with its new time. The present counts as the last.
     setbacks: Vec<(u64, u64)>,
-    /// The clock of the last message.
-    last_clock: u64,
-    /// The latest date that may be too late.
-    last_wrong_date: Option<u64>,
+    /// The time of the last commit.
+    reached: u64,
+    /// The last message.
+    last: Times,
+    /// The first message from each bound of the period on.
+    firsts: Vec<Times>,
+    /// Whether a bound is between a message's clock and its date.
+    has_bound_within: bool,
     /// The latest time of the second pass that no later time contradicts.
     trusted: u64,
 }
 
 impl<'a> PostdatedCalls<'a> {
     /// Prepares a search at `api`, or at all APIs. `credentials` are those of the filter's user.
-    pub(crate) const fn new(
+    pub(crate) fn new(
         filter: &'a Filter,
         api: Option<&'a ApiName>,
         credentials: &'a BTreeSet<String>,
     ) -> Self {
-        Self { filter, api, credentials, calls: Vec::new() }
+        Self { filter, api, credentials, history: ClockHistory::default(), calls: Vec::new() }
     }
 
-    /// Searches one journal, if the filter has a period. It reads the journal again if the clock was wrong.
-    pub(crate) fn search(
+    /// Searches a directory's journal from the period's first bound on.
+    pub(super) fn search(
         &mut self,
         open: impl Fn() -> Result<Journal, AuditError>,
     ) -> Result<(), AuditError> {
-        let Some(first_bound) = self.filter.since.or(self.filter.until) else { return Ok(()) };
-        let mut history = ClockHistory::new(clock::now());
+        let Some(bound) = first_bound(self.filter) else { return Ok(()) };
         let mut journal = open()?;
         // A range that ends before the first bound is outside the period, or wholly in it.
-        journal.skip_until(first_bound);
+        journal.skip_until(bound);
         while let Some(commit) = next_commit(&mut journal)? {
-            let records = (commit.first..).zip(&commit.pieces);
-            for times in records.filter_map(|(index, record)| Times::of(index, record)) {
-                history.push(times);
-            }
+            self.push(&commit);
         }
         drop(journal);
-        match history.last_wrong_date.filter(|date| *date >= first_bound) {
-            Some(date) => self.find(open()?, history, first_bound..=date),
-            None => Ok(()),
+        self.end_journal(clock::now, open)
+    }
+
+    /// Reads the next commit of a journal.
+    pub(crate) fn push(&mut self, commit: &Commit) {
+        if first_bound(self.filter).is_none() {
+            return;
         }
+        for (index, record) in (commit.first..).zip(&commit.pieces) {
+            if let Some(times) = Times::of(index, record, self.history.reached) {
+                self.history.push(self.filter, times);
+            }
+        }
+        self.history.reached = commit.time;
+    }
+
+    /// Ends a journal, and reads it again only if a bound splits the range of a message.
+    ///
+    /// It calls `now` only at this point, because a running node adds commits meanwhile.
+    pub(crate) fn end_journal(
+        &mut self,
+        now: impl FnOnce() -> u64,
+        open: impl FnOnce() -> Result<Journal, AuditError>,
+    ) -> Result<(), AuditError> {
+        let mut history = take(&mut self.history);
+        if history.firsts.is_empty() {
+            return Ok(());
+        }
+        history.end(now());
+        if history.has_split() { self.find(open()?, history) } else { Ok(()) }
     }
 
     /// Returns the text of an error, if there are such calls.
@@ -96,30 +125,27 @@ impl<'a> PostdatedCalls<'a> {
         ))
     }
 
-    /// Adds the calls that are dated within `dates`.
-    fn find(
-        &mut self,
-        mut journal: Journal,
-        mut history: ClockHistory,
-        dates: RangeInclusive<u64>,
-    ) -> Result<(), AuditError> {
+    /// Adds the matching calls whose range a bound splits.
+    fn find(&mut self, mut journal: Journal, mut history: ClockHistory) -> Result<(), AuditError> {
         let mut widened = self.filter.clone();
-        widened.since = Some(*dates.start());
-        widened.until = dates.end().checked_add(1);
+        widened.since = first_bound(self.filter);
+        widened.until = history.last.date.checked_add(1);
         let mut scan = Scan::new(&widened, journal.has_keys()).with_secrets();
         // The ranges of the undecided messages that have not ended, by their first entry.
         let mut open = BTreeMap::new();
+        let mut reached = 0;
         while let Some(commit) = next_commit(&mut journal)? {
             if scan.is_past(commit.time) {
                 break;
             }
             for (index, record) in (commit.first..).zip(&commit.pieces) {
-                let range = Times::of(index, record).map(|times| history.range_of(times));
+                let range = Times::of(index, record, reached).map(|times| history.range_of(times));
                 open.extend(range.filter(|it| splits(self.filter, it)).map(|it| (index, it)));
                 if let Some(request) = scan.push(index, record, || false) {
                     self.add(&request, open.remove(&request.begin));
                 }
             }
+            reached = commit.time;
         }
         for request in scan.finish() {
             self.add(&request, open.remove(&request.begin));
@@ -128,7 +154,7 @@ impl<'a> PostdatedCalls<'a> {
     }
 
     fn add(&mut self, request: &Request, range: Option<RangeInclusive<u64>>) {
-        let Some(range) = range else { return };
+        let Some(range) = range.filter(|_| request.content != Content::Forgotten) else { return };
         let api = self.api.map(ApiName::as_str);
         let result = ErasureMatch::of(request, self.filter, api, self.credentials);
         if matches!(result, ErasureMatch::Selected | ErasureMatch::Unsearched) {
@@ -138,11 +164,17 @@ impl<'a> PostdatedCalls<'a> {
 }
 
 impl Times {
-    /// Returns `None` for any other record, and for a message that is forgotten.
-    fn of(index: u64, record: &Record) -> Option<Self> {
+    /// `reached` is the time of the preceding commit. Returns `None` for any other record, and for a message
+    /// that may be postdated but is forgotten.
+    fn of(index: u64, record: &Record, reached: u64) -> Option<Self> {
         let entry = &record.entry;
         if record.begin != index || !entry.is_of_message() {
             return None;
+        }
+        // [JRN-8] Only the node's clock advances the journal's time. Earlier layers then only show a slow call, or
+        // the clock of a peer or a service.
+        if entry.time > reached {
+            return Some(Self { index, date: entry.time, clock: entry.time });
         }
         // The cores have the times, and no body to decrypt.
         let links = read_links(record.hidden.cores(&entry.seal)?, 0).ok()?;
@@ -154,19 +186,27 @@ impl Times {
 }
 
 impl ClockHistory {
-    fn new(now: u64) -> Self {
-        Self { setbacks: vec![(u64::MAX, now)], last_clock: 0, last_wrong_date: None, trusted: 0 }
-    }
-
     /// Reads the next message of the first pass.
-    fn push(&mut self, times: Times) {
-        if is_much_later(self.last_clock, times.clock) {
+    fn push(&mut self, filter: &Filter, times: Times) {
+        if is_much_later(self.last.clock, times.clock) {
             self.setbacks.push((times.index, times.clock));
         }
-        self.last_clock = times.clock;
-        if times.clock < times.date || self.is_contradicted(times) {
-            self.last_wrong_date = Some(times.date);
+        if splits(filter, &(self.last.date..=times.date)) {
+            self.firsts.push(times);
         }
+        self.has_bound_within |= splits(filter, &(times.clock..=times.date));
+        self.last = times;
+    }
+
+    /// Ends the first pass.
+    fn end(&mut self, now: u64) {
+        self.setbacks.push((u64::MAX, now));
+    }
+
+    /// Returns whether a bound splits any range. Such a range starts at a message that is dated from the bound
+    /// on, or else all messages from the bound up to its own are contradicted.
+    fn has_split(&self) -> bool {
+        self.has_bound_within || self.firsts.iter().any(|it| self.is_contradicted(*it))
     }
 
     /// Reads the next message of the second pass. Returns the times at which it may have been made.
@@ -182,6 +222,10 @@ impl ClockHistory {
         let mut setbacks = self.setbacks.iter();
         setbacks.any(|&(index, time)| index > times.index && is_much_later(times.clock, time))
     }
+}
+
+fn first_bound(filter: &Filter) -> Option<u64> {
+    filter.since.or(filter.until)
 }
 
 /// Returns whether the filter's period has some times of `range`, but not all.
@@ -208,9 +252,16 @@ fn next_commit(journal: &mut Journal) -> Result<Option<Box<Commit>>, AuditError>
 const CALLS_SHOWN: usize = 20;
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use bytes::BytesMut;
+    use cmtp_codec::journal::{EncryptionKeys, Hidden};
+    use cmtp_codec::{Digest, Entry, Field, Layer, PublicKey, Salt};
+    use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode, Status, Step};
+
     use super::*;
 
+    const ID: [u8; 16] = 0x01a0_c435_f000_7000_8000_0000_0000_0001_u128.to_be_bytes();
     const HOUR: u64 = 3600 * SECOND;
 
     #[test]
@@ -235,17 +286,49 @@ mod tests {
             let mut filter = Filter::default();
             filter.since = since.map(|hours: u64| hours * HOUR);
             filter.until = until.map(|hours: u64| hours * HOUR);
-            let mut history = ClockHistory::new(now * HOUR);
+            let mut history = ClockHistory::default();
             let mut messages = Vec::new();
             for (index, &(date, clock)) in (0..).zip(journal) {
                 let times = Times { index, date: date * HOUR, clock: clock * HOUR };
-                history.push(times);
+                history.push(&filter, times);
                 messages.push(times);
             }
+            history.end(now * HOUR);
             messages.retain(|it| splits(&filter, &history.range_of(*it)));
             let found = Vec::from_iter(messages.iter().map(|it| it.index));
             assert_eq!(found, undecided, "{journal:?} from {since:?} until {until:?}");
-            assert!(messages.iter().all(|it| Some(it.date) <= history.last_wrong_date));
+            assert_eq!(history.has_split(), !found.is_empty(), "a second pass is only for those");
+        }
+    }
+
+    #[test]
+    fn only_a_journal_whose_time_stands_still_postdates_a_call() {
+        // [ERA-14]
+        let key = PublicKey([7; 32]);
+        let layer = |step| Layer::new(step, key, HOUR, Salt([1; 16]));
+        let origin = layer(Step::ORIGIN)
+            .with_public(Field::bytes(FieldIndex::MESSAGE_ID, ID.to_vec()))
+            .with_public(Field::key(FieldIndex::AUDIENCE, key))
+            .with_public(Field::bytes(FieldIndex::TARGET, "0xS:shop:list".to_owned()))
+            .with_public(Field::number(FieldIndex::NOT_AFTER, 2 * HOUR));
+        let mut frames = BytesMut::new();
+        Link::from(origin).encode(&mut frames);
+        Link::from(layer(Step::ADMIT)).encode(&mut frames);
+        let entry = Entry {
+            entry_type: EntryType::SEGMENT,
+            opcode: Opcode::S,
+            flags: EntryFlags(0),
+            status: Status::OK,
+            layers: 2,
+            time: 9 * HOUR,
+            message_id: ID,
+            seal: Digest::ZERO,
+        };
+        let keys = EncryptionKeys([1; EncryptionKeys::LENGTH]);
+        let hidden = Hidden::hide(keys, &frames, &frames, &entry.seal).unwrap();
+        let record = Record { entry, begin: 0, hidden };
+        for (reached, clock) in [(9 * HOUR - 1, 9 * HOUR), (9 * HOUR, HOUR)] {
+            assert_eq!(Times::of(0, &record, reached).unwrap().clock, clock);
         }
     }
 }

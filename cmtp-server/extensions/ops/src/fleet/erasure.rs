@@ -118,14 +118,6 @@ impl Fleet {
             self.check_one_owner(&roster, user, api)?;
             credentials = self.credentials(&roster, user, api)?;
         }
-        let mut postdated = PostdatedCalls::new(filter, api, &credentials.own);
-        for listed in &roster.nodes {
-            postdated.search(|| Ok(Journal::of_archive(self.archive.node(listed.did), 0)))?;
-        }
-        // [ERA-14]
-        if let Some(error) = postdated.error() {
-            return Err(FleetError::Postdated(error));
-        }
         let mut others = filter.clone();
         let mut order = Order {
             salt: String::new(),
@@ -155,9 +147,15 @@ impl Fleet {
             last_times: Vec::new(),
         };
         let person = PersonName::of_filter(filter, api);
+        let mut postdated = PostdatedCalls::new(filter, api, &order.credentials);
         for listed in &roster.nodes {
-            let entries = self.search(listed, &order, person.as_ref(), &mut plan)?;
+            let entries =
+                self.search(listed, &order, person.as_ref(), &mut postdated, &mut plan)?;
             plan.order.searched.extend(order.filter.is_some().then_some(entries));
+        }
+        // [ERA-14]
+        if let Some(error) = postdated.error() {
+            return Err(FleetError::Postdated(error));
         }
         plan.warnings.extend(masked_warning(&plan.masked, "with --id"));
         Ok(plan)
@@ -242,16 +240,19 @@ impl Fleet {
         listed: &RosterNode,
         order: &Order,
         person: Option<&PersonName<'_>>,
+        postdated: &mut PostdatedCalls<'_>,
         plan: &mut ErasurePlan,
     ) -> Result<u64, FleetError> {
         let node = listed.certificate.number;
         let filter = order.filter();
         let mut search = OrderSearch::new(order, &filter).with_masked();
-        let mut journal = Journal::of_archive(self.archive.node(listed.did), 0);
+        let open = || Journal::of_archive(self.archive.node(listed.did), 0);
+        let mut journal = open();
         let mut last_time = 0;
         let is_whole = loop {
             match journal.read()? {
                 Next::Commit(commit) => {
+                    postdated.push(&commit);
                     for (index, record) in (commit.first..).zip(&commit.pieces) {
                         last_time = record.entry.time;
                         plan.add(node, search.push(index, record));
@@ -268,6 +269,7 @@ impl Fleet {
                 _ => {}
             }
         };
+        postdated.end_journal(|| self.readers_time(), || Ok(open()))?;
         plan.add(node, search.finish());
         plan.drop_erased_from_kept();
         plan.last_times.push((listed.did, last_time));
