@@ -168,8 +168,9 @@ fn select(
     let journal = Journal::open(directory, RecordKeys::Beside).map_err(io::Error::other)?;
     let mut journal = journal.past_damage();
     let filters = Vec::from_iter(orders.iter().map(|order| order.filter_at(node)));
-    let mut searches =
-        Vec::from_iter(orders.iter().zip(&filters).map(|(order, it)| OrderSearch::new(order, it)));
+    let mut searches = Vec::from_iter(
+        orders.iter().zip(&filters).map(|(order, it)| OrderSearch::new(order, it, *node)),
+    );
     let mut matches = vec![Matches::default(); orders.len()];
     let mut lost_key = None;
     loop {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_client_audit::archive::{Archive, ArchiveError};
 use cmtp_client_audit::record_links;
-use cmtp_client_audit::search::Filter;
+use cmtp_client_audit::search::{Filter, Request};
 use cmtp_codec::http::{ApiName, Attribution, ConsoleRequest, DoorUser};
 use cmtp_codec::inner_calls::{outer_api, outer_caller};
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::{Naming, user_key};
 use cmtp_codec::{Digest, Link, PublicKey};
-use cmtp_spec::Step;
+use cmtp_spec::{SECOND, Step, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::OrderFilter;
@@ -114,6 +114,18 @@ impl Order {
     /// Returns whether the preview has read this entry of `node`.
     pub fn has_searched(&self, node: &PublicKey, entry: u64) -> bool {
         self.value_of(node, &self.searched).is_some_and(|size| entry < size)
+    }
+
+    /// [FLT-11] Returns whether `request` was made after the order, although the journal of `node` dates it
+    /// before the order's end. [JRN-8] A journal's time stands still after the clock has been ahead.
+    pub(super) fn precedes(&self, node: &PublicKey, request: &Request) -> bool {
+        let Some(until) = self.filter.as_ref().and_then(|it| it.until) else { return false };
+        let postdated = until..request.time.saturating_sub(limits::CLOCK_SKEW_MAX * SECOND);
+        // The origin has the caller's time.
+        let mut times = request.links.iter().skip(1).map(Link::time);
+        request.links.len() > 1
+            && times.all(|time| postdated.contains(&time))
+            && !self.has_searched(node, request.begin)
     }
 
     /// Returns whether it applies to the calls of `api`.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct OrderFilter {
     since: Option<u64>,
-    until: Option<u64>,
+    pub(super) until: Option<u64>,
     target: Vec<String>,
     method: Vec<String>,
     writes: bool,

@@ -6,7 +6,7 @@ use std::slice;
 use cmtp_client_audit::search::{Content, ErasureMatch, Filter, Names, Request, Scan};
 use cmtp_codec::inner_calls::{EndedCall, Joiner, Parents, dispatch_hash};
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_codec::{Digest, Link};
+use cmtp_codec::{Digest, Link, PublicKey};
 use cmtp_spec::{Opcode, binding};
 
 use crate::fleet::{Order, Selection};
@@ -15,6 +15,8 @@ use crate::fleet::{Order, Selection};
 pub struct OrderSearch<'a> {
     order: &'a Order,
     filter: &'a Filter,
+    /// The journal's node.
+    node: PublicKey,
     scan: Scan<'a>,
     /// For an order without filters.
     selection: Selection,
@@ -48,10 +50,11 @@ pub struct Found {
 
 impl<'a> OrderSearch<'a> {
     /// `filter` is that of [`Order::filter_at`], or for a preview that of [`Order::filter`].
-    pub fn new(order: &'a Order, filter: &'a Filter) -> Self {
+    pub fn new(order: &'a Order, filter: &'a Filter, node: PublicKey) -> Self {
         Self {
             order,
             filter,
+            node,
             // [WHD-11]
             scan: Scan::new(filter, true).with_secrets(),
             selection: Selection::default(),
@@ -132,6 +135,7 @@ impl<'a> OrderSearch<'a> {
         let result = match filter {
             None => self.selected.remove(&request.begin).then_some(ErasureMatch::Selected)?,
             Some(_) if request.content == Content::Forgotten => return None,
+            Some(_) if self.order.precedes(&self.node, &request) => return None,
             Some(_) => ErasureMatch::of(&request, self.filter, api.as_deref(), credentials),
         };
         let is_unsearched = match result {
@@ -173,12 +177,13 @@ mod tests {
     use cmtp_client_audit::search::TargetPattern;
     use cmtp_codec::inner_calls::{Parent, for_field};
     use cmtp_codec::journal::{EncryptionKeys, Hidden};
-    use cmtp_codec::{Entry, Field, Layer, PublicKey, Salt};
-    use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, Step};
+    use cmtp_codec::{Entry, Field, Layer, Salt};
+    use cmtp_spec::{EntryFlags, EntryType, FieldIndex, SECOND, Status, Step};
 
     use super::*;
     use crate::fleet::OrderFilter;
 
+    const NODE: PublicKey = PublicKey([7; 32]);
     const ID: [u8; 16] = 0x01a0_c435_f000_7000_8000_0000_0000_0001_u128.to_be_bytes();
 
     /// Returns the layers of a read of `target`, which may be an inner call of `shop` for a user.
@@ -220,6 +225,39 @@ mod tests {
         Record { entry, begin, hidden: Hidden::hide(keys, &[], &frames, &entry.seal).unwrap() }
     }
 
+    /// [FLT-11]
+    #[test]
+    fn an_order_keeps_later_calls_while_the_time_of_a_journal_stands_still() {
+        const HOUR: u64 = 3600 * SECOND;
+        let mut until = Filter::default();
+        until.until = Some(2 * HOUR);
+        let order = Order {
+            salt: String::new(),
+            user: None,
+            filter: OrderFilter::of(&until),
+            api: None,
+            credentials: BTreeSet::new(),
+            nodes: vec![NODE.to_string()],
+            searched: vec![1],
+            ends: vec![9 * HOUR + 1],
+        };
+        let filter = order.filter_at(&NODE);
+        let mut search = OrderSearch::new(&order, &filter, NODE);
+        // The hours of two layers. All entries are dated at hour 9, and the preview has read the first.
+        let calls =
+            [([3_u64, 3], true), ([1, 1], true), ([9, 9], true), ([1, 3], true), ([3, 3], false)];
+        for (index, (hours, is_erased)) in (0..).zip(calls) {
+            let mut links = read("0xS:shop:list", None);
+            links.truncate(1);
+            for (step, hour) in [Step::ADMIT, Step::DISPATCH].into_iter().zip(hours) {
+                links.push(Layer::new(step, NODE, HOUR * hour, Salt([1; 16])).into());
+            }
+            let mut call = record(index, &links);
+            call.entry.time = 9 * HOUR;
+            assert_eq!(search.push(index, &call).len(), usize::from(is_erased), "call {index}");
+        }
+    }
+
     /// [INR-34]
     #[test]
     fn an_order_selects_descendants_first_and_the_orphans_of_its_user() {
@@ -254,7 +292,7 @@ mod tests {
                 ends: Vec::new(),
             };
             let filter = order.filter();
-            let mut search = OrderSearch::new(&order, &filter);
+            let mut search = OrderSearch::new(&order, &filter, NODE);
             let found =
                 (0..).zip(&journal).flat_map(|(index, it)| search.push(index, &record(index, it)));
             assert_eq!(Vec::from_iter(found.map(|it| it.request.index)), expected, "{order:?}");

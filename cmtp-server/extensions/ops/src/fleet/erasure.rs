@@ -245,7 +245,7 @@ impl Fleet {
     ) -> Result<u64, FleetError> {
         let node = listed.certificate.number;
         let filter = order.filter();
-        let mut search = OrderSearch::new(order, &filter).with_masked();
+        let mut search = OrderSearch::new(order, &filter, listed.did).with_masked();
         let open = || Journal::of_archive(self.archive.node(listed.did), 0);
         let mut journal = open();
         let mut last_time = 0;

@@ -268,7 +268,7 @@ impl<'a> RetiredNode<'a> {
         deadline: Instant,
     ) -> Result<(), FleetError> {
         let filter = order.filter_at(&self.listed.did);
-        let mut search = OrderSearch::new(order, &filter);
+        let mut search = OrderSearch::new(order, &filter, self.listed.did);
         let mut unsearched = BTreeSet::new();
         // Returns the entries of the selected messages, without `current`.
         let mut take = |found: Vec<Found>, current: Option<u64>| {
