@@ -387,6 +387,9 @@ impl Auditor {
     ///
     /// `now` is the auditor's clock, in microseconds since 1970.
     pub fn finish(mut self, now: u64) -> (Summary, Vec<Finding>) {
+        if self.is_copy {
+            self.end_copy();
+        }
         self.tree.end_preamble(&mut self.findings);
         let size = self.tree.size();
         // [AUD-3] Entries that the checkpoint covers are missing.

@@ -94,6 +94,12 @@ impl Entry {
         matches!(self.entry_type, EntryType::KEY_NAME)
     }
 
+    /// [AUD-26] Returns whether a restore may have written the entry before its `opened`.
+    #[doc(hidden)]
+    pub const fn may_be_offline_note(&self) -> bool {
+        matches!(self.entry_type, EntryType::KEYS | EntryType::REDACTED | EntryType::FORGOTTEN)
+    }
+
     /// [JRN-28] Returns `config` or `policy` if the entry has a version of that setting, whole or as a difference.
     pub const fn setting(&self) -> Option<EntryType> {
         match self.entry_type {

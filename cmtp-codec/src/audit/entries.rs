@@ -17,7 +17,7 @@ impl Auditor {
         for bytes in entries {
             let leaf = merkle::leaf(bytes);
             let Some(entry) = Entry::from_bytes(bytes) else {
-                self.tree.leaf(leaf, None, &mut self.findings);
+                self.tree.leaf(leaf, false, &mut self.findings);
                 self.findings.push(Finding::at(self.next, What::NoEntry));
                 self.next += 1;
                 continue;
@@ -72,6 +72,16 @@ impl Auditor {
         }
     }
 
+    /// [AUD-26] Takes the notes that end a copy for those of a restore whose node has not started.
+    pub(super) fn end_copy(&mut self) {
+        let Some(first) = self.tree.first_unlogged_note() else { return };
+        self.receipts.opened(first, u32::MAX);
+        if let Some(known) = self.tree.take_conflicts_after(first) {
+            self.summary.lost = self.summary.lost.max(known);
+            self.findings.push(Finding::at(first, What::Lost { known }));
+        }
+    }
+
     /// Returns the size of the checkpoint that an `opened` entry cites, if it covers lost entries.
     fn cited_loss(&self, text: &[u8]) -> Option<u64> {
         let mut lines = str::from_utf8(text).ok()?.lines();
@@ -94,9 +104,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::TimeWentBack));
         }
         self.last_time = self.last_time.max(entry.time);
-        // [AUD-26] A restore may write these before its `opened` entry.
-        if !matches!(entry.entry_type, EntryType::KEYS | EntryType::REDACTED | EntryType::FORGOTTEN)
-        {
+        if !entry.may_be_offline_note() {
             self.last_own_time = self.last_time;
         }
         self.follow_period(index, entry);
@@ -114,7 +122,7 @@ impl Auditor {
             return true;
         }
         // [AUD-3] Each entry under the checkpoint MUST match its leaf in the tiles.
-        let is_same = self.tree.leaf(leaf, Some(entry.entry_type), &mut self.findings);
+        let is_same = self.tree.leaf(leaf, entry.may_be_offline_note(), &mut self.findings);
         if !is_same {
             self.findings.push(Finding::at(index, What::OtherLeaf));
         }

@@ -1,9 +1,8 @@
 //! [AUD-26] The notes that a restored node may have journalled before it opened its new log.
 //!
 //! Such notes have the indexes of lost entries, so they differ from what callers and auditors saw
-//! of the old log. That is a loss if an `opened` entry follows them, and otherwise a split view.
-
-use cmtp_spec::EntryType;
+//! of the old log. That is a loss if an `opened` entry follows them, or if they end a copy and no
+//! checkpoint covers them. Otherwise it is a split view.
 
 use crate::audit::tree::TreeHead;
 use crate::hash::Digest;
@@ -20,12 +19,6 @@ pub(crate) struct Preamble {
 }
 
 impl Preamble {
-    /// Returns whether entries of this type are written without a running node: a key list after a
-    /// restore, or an erasure in the restored data.
-    pub(crate) const fn may_contain(entry_type: EntryType) -> bool {
-        matches!(entry_type, EntryType::KEYS | EntryType::REDACTED | EntryType::FORGOTTEN)
-    }
-
     pub(crate) fn after(tree: &Levels) -> Self {
         Self { before: tree.clone(), leaves: Vec::new(), conflicts: Vec::new() }
     }

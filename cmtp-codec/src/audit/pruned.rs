@@ -69,7 +69,7 @@ impl Auditor {
                 continue;
             };
             self.receipts.check(self.next, self.log_number, leaf);
-            self.tree.leaf(leaf, None, &mut self.findings);
+            self.tree.pruned_leaf(leaf, &mut self.findings);
         }
     }
 

@@ -248,6 +248,10 @@ impl CallerReceipt {
         let delay = u64::from(signed.statement.merge_delay).saturating_mul(SECOND);
         let deadline = signed.statement.time.saturating_add(delay);
         let what = match self.state {
+            // [AUD-26] A kept note of the restore may have that index.
+            Match::Differs if index < end.base && self.log_number < Some(end.log_number) => {
+                What::Omitted { receipt }
+            }
             Match::Differs => What::OtherPromised { receipt },
             Match::Lost => What::Omitted { receipt },
             _ if end.is_broken => {

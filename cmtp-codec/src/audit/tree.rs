@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 
-use cmtp_spec::EntryType;
-
 use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::preamble::Preamble;
 use crate::hash::Digest;
@@ -130,6 +128,7 @@ impl TreeCheck {
 
     /// Starts with the leaves of `tree`, whose number is a multiple of [`Tile::FULL`].
     pub(crate) fn begin_with(&mut self, tree: Levels, findings: &mut Vec<Finding>) {
+        self.end_preamble(findings);
         self.supplied = tree.size();
         self.older = tree.clone();
         self.recent.clear();
@@ -205,6 +204,19 @@ impl TreeCheck {
         self.preamble.as_ref()
     }
 
+    /// Returns the index from which the entries so far are a preamble that the checkpoint does not cover.
+    pub(crate) fn first_unlogged_note(&self) -> Option<u64> {
+        let first = self.preamble.as_ref()?.first().max(self.size());
+        (first < self.entries.size()).then_some(first)
+    }
+
+    /// Drops the differing checkpoints and marks with more than `size` entries. Returns the largest such checkpoint.
+    pub(crate) fn take_conflicts_after(&mut self, size: u64) -> Option<u64> {
+        self.marks.retain(|it| !it.differs || it.head.size <= size);
+        let conflicts = &mut self.preamble.as_mut()?.conflicts;
+        conflicts.extract_if(.., |(_, known)| *known > size).map(|(_, known)| known).max()
+    }
+
     /// Ends the preamble, and reports the stored checkpoints that no restore has explained.
     pub(crate) fn end_preamble(&mut self, findings: &mut Vec<Finding>) {
         for (_, size) in self.preamble.take().into_iter().flat_map(|it| it.conflicts) {
@@ -261,16 +273,24 @@ impl TreeCheck {
         Some(Finding::at(tile.leaf(position), What::OtherTile(TileName(tile))))
     }
 
+    /// Appends the leaf hash of a pruned entry, which may have been a restore's note.
+    pub(crate) fn pruned_leaf(&mut self, leaf: Digest, findings: &mut Vec<Finding>) {
+        // A preamble stores its leaves.
+        let size = self.entries.size();
+        if self.preamble.as_ref().is_some_and(|it| size - it.first() >= RECENT_MAX as u64) {
+            self.end_preamble(findings);
+        }
+        self.leaf(leaf, true, findings);
+    }
+
     /// Appends the next entry's leaf hash. Returns `false` if the log has a different leaf there.
-    ///
-    /// `entry_type` is `None` if the entry is malformed.
     pub(crate) fn leaf(
         &mut self,
         leaf: Digest,
-        entry_type: Option<EntryType>,
+        may_be_offline_note: bool,
         findings: &mut Vec<Finding>,
     ) -> bool {
-        if entry_type.is_some_and(Preamble::may_contain) {
+        if may_be_offline_note {
             self.preamble.get_or_insert_with(|| Preamble::after(&self.entries)).push(leaf);
         } else {
             self.end_preamble(findings);
@@ -374,5 +394,22 @@ mod tests {
         let mut tree = TreeCheck::default();
         tree.add_known(1, TreeHead { size: 9, root: Digest::ZERO });
         assert_eq!(tree.set_checkpoint(u32::MAX, TreeHead { size: 2, root: Digest::ZERO }), None);
+    }
+
+    #[test]
+    fn a_pruned_entry_differs_by_a_loss_only_before_a_restore() {
+        // [AUD-26]
+        for is_restored in [false, true] {
+            let mut tree = TreeCheck::default();
+            let mut findings = Vec::new();
+            tree.add_known(0, TreeHead { size: 2, root: Digest::ZERO });
+            tree.leaf(Digest([1; 32]), false, &mut findings);
+            tree.pruned_leaf(Digest([2; 32]), &mut findings);
+            if is_restored {
+                assert_eq!(tree.opened(1, 0), 2);
+            }
+            tree.leaf(Digest([3; 32]), false, &mut findings);
+            assert_eq!(findings.is_empty(), is_restored);
+        }
     }
 }

@@ -156,6 +156,40 @@ fn a_restore_gives_no_index_of_the_old_log_to_another_entry() {
 }
 
 #[test]
+fn the_erasures_that_a_restore_repeats_are_no_split_view_and_hide_no_lost_period() {
+    // [AUD-26] [LOG-30] [LOK-8]
+    let mut fixture = Fixture::start(FAST_LOG);
+    let auditor = Home::empty();
+    // Their notes take the indexes of the receipt and of the auditor's checkpoint.
+    for number in 0..12 {
+        fixture.succeeds("put", &format!("0x001:erased:{number}"), &["private"]);
+    }
+    save(&fixture, "kept");
+    let backup = back_up(&fixture.node, &fixture.home, "backup");
+    let lost = save(&fixture, "lost");
+    until("the audit passes", || {
+        audit(&auditor, &fixture.node, &[]).status.success().then_some(())
+    });
+    fixture.node.cmtpd(&["erase", "--forget", "--yes", "--of", "0xS:0x001:erased"]).succeeded();
+    stop(&mut fixture.node);
+    let stopped =
+        cmtp_view::value::time(UNIX_EPOCH.elapsed().unwrap().as_micros().try_into().unwrap());
+    fixture.node.cmtpd(&["restore", path(&backup)]).succeeded();
+    for is_started in [false, true] {
+        if is_started {
+            fixture.node.restart();
+        }
+        let output = audit(&auditor, &fixture.node, &["--json", "--receipt", path(&lost)]);
+        let view = output.exited(4).json();
+        let kinds = view["findings"].as_array().unwrap().iter().map(|it| &it["kind"]);
+        assert_eq!(Vec::from_iter(kinds), ["lost", "omitted"], "{view:#}");
+    }
+    let search = ["audit", "search", path(fixture.node.data()), "--until", &stopped];
+    let warnings = auditor.cmtp(search).err();
+    assert!(warnings.contains("the node was restored"), "{warnings}");
+}
+
+#[test]
 fn neither_a_call_nor_an_acceptance_hides_a_loss() {
     // [AUD-23]
     let mut fixture = Fixture::start(FAST_LOG);

@@ -54,7 +54,7 @@ pub(super) struct Hints<'a> {
     names: BTreeSet<String>,
     /// The users whose names resemble that of `--user`, including that user.
     similar_users: BTreeSet<String>,
-    /// The time of the previous record.
+    /// The time of the previous record, other than a note that a restore may have written.
     last_time: u64,
     /// The greatest time of any record. In a fleet, another node may have written the last one.
     latest_time: u64,
@@ -83,6 +83,10 @@ impl<'a> Hints<'a> {
         let Entry { entry_type, time, .. } = record.entry;
         let before = self.last_time;
         self.reach(time);
+        // [LOK-8] The lost period begins before the restore's own notes.
+        if record.entry.may_be_offline_note() {
+            self.last_time = before;
+        }
         if entry_type == EntryType::OPENED
             && index > 0
             && self.filter.overlaps(before.min(time), time)

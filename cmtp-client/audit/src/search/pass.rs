@@ -179,11 +179,15 @@ impl<S: CommitSource> Pass<'_, S> {
                 self.listing.warn(&node.source, missing);
             }
             node.next = next;
-            if let Some(past) = node.next.take_if(|commit| node.scan.is_past(commit.time)) {
-                // It may end a restore that has lost calls of the period.
-                (past.first..)
-                    .zip(&past.pieces)
+            let mut past = node.next.take_if(|commit| node.scan.is_past(commit.time));
+            // [LOK-8] It may end a restore that has lost calls of the period, or be one of that restore's notes.
+            while let Some(commit) = past.take() {
+                (commit.first..)
+                    .zip(&commit.pieces)
                     .for_each(|(index, it)| self.hints.learn(index, it));
+                if commit.pieces.last().is_some_and(|it| it.entry.may_be_offline_note()) {
+                    past = node.next_commit(&self.hints)?;
+                }
             }
             if node.next.is_some() {
                 queue.insert((node.time(), node.number), node);

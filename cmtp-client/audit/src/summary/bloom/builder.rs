@@ -80,6 +80,8 @@ impl BloomBuilder {
             self.keys.extend(hidden.keys.0);
             self.time = entry.time;
             self.has_restore |= entry.entry_type == EntryType::OPENED && index > 0;
+            // [AUD-26] A restore's own notes begin with a key list, and may end in a later range.
+            self.has_restore |= entry.entry_type == EntryType::KEYS && index > 1;
         } else {
             self.followed_bytes += hidden.size();
         }
