@@ -1,9 +1,12 @@
 //! Offline erasure, in the data directory of a stopped node or in a copy of one.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use cmtp_codec::journal::{Degree, Erasure};
+use cmtp_journal::{Item, KeySource, ReadError, Reader, Step};
 use cmtp_server_builtin::evidence::destroy::move_and_destroy;
 use cmtp_server_builtin::evidence::erase::{EraseError, Erased, Eraser, degree_of};
 use cmtp_server_builtin::state::{self, State};
@@ -11,15 +14,15 @@ use cmtp_server_core::config::{CLUSTER, INDEX, JOURNAL, LogSettings};
 use cmtp_server_store::clock;
 use cmtp_server_store::index::Index;
 use cmtp_server_store::journal::{
-    Journal, JournalConfig, JournalError, JournalMetrics, JournalOpenError, Named, Pending,
-    RecoveredJournal, remove_working_files,
+    FindError, Journal, JournalConfig, JournalError, JournalMetrics, JournalOpenError, Named,
+    RecoveredJournal, read_error, remove_working_files,
 };
 use cmtp_server_store::ledger::RebuildError;
 use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_server_store::writes::Writes;
 
 use crate::lost_entries::FailOn;
-use crate::recovery::{NodeNotes, RecoveredState, derive_rows, replay};
+use crate::recovery::{NodeNotes, RecoveredState, derive_rows};
 use crate::repeat::Removals;
 
 /// Erases messages from a stopped node's journal, as a running node would. Returns one result per
@@ -90,44 +93,109 @@ fn start_eraser(
     Ok(Eraser::new(keys.public(), Arc::clone(journal), Arc::new(writes), state, None))
 }
 
-/// [ERA-2] Completes the erasures that a copied journal records, and repeats those among `lost`.
+/// [ERA-2] Completes the erasures that a copied journal records. Returns whether that has destroyed a key.
 ///
-/// Must be called outside a runtime, and with no node running on the copy. Removes its working
-/// files afterwards.
+/// Also drops the erasures among `lost` whose message the journal lacks. Neither needs a replay.
 pub(crate) fn finish_in_copy(
     folder: &Path,
     keys: &Arc<NodeKeys>,
     lost: &mut Removals,
-) -> Result<(), EraseError> {
+) -> Result<bool, EraseError> {
+    let erased = erased_entries(folder, keys).map_err(read_error)?;
+    if erased.is_empty() && !lost.has_erasures() {
+        return Ok(false);
+    }
+    in_copy(folder, async {
+        // No entry is written, so an empty index does.
+        let config = copy_config(folder, Arc::default());
+        let found = RecoveredJournal::recover(folder, COPY_LOG, keys)?;
+        let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
+        let mut has_destroyed = false;
+        for (degree, mut pieces) in erased {
+            pieces.sort_unstable();
+            pieces.dedup();
+            let destroyed = move_and_destroy(&journal, &config.index, pieces, degree).await?;
+            has_destroyed |= !destroyed.is_empty();
+        }
+        lost.drop_missing(&journal).map_err(FindError::Io)?;
+        journal.close();
+        Ok::<_, EraseError>(has_destroyed)
+    })
+}
+
+/// [LOG-30] Repeats the erasures among `lost` in the restored data in `data`. Returns the reasons for those that remain.
+pub(crate) fn repeat_in_copy(
+    data: &Path,
+    keys: &Arc<NodeKeys>,
+    lost: &mut Removals,
+) -> Result<Vec<EraseError>, EraseError> {
+    let folder = data.join(JOURNAL);
+    let path = data.join(INDEX);
+    let at_index = |source| JournalOpenError::Io { path: path.clone(), source };
+    let reasons = in_copy(&folder, async {
+        let found = RecoveredJournal::recover(&folder, COPY_LOG, keys)?;
+        // In memory, the index would grow with the journal.
+        let index = Arc::new(Index::open(&path, found.seals()).map_err(at_index)?);
+        let rows = state::Rows::of_node(&index, keys);
+        // [JRN-22] The content of a note depends on the index.
+        let recovered = RecoveredState::read(&found, &rows, clock::now(), FailOn::DamagedRecords)?;
+        let config = copy_config(&folder, index);
+        let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
+        let eraser = start_eraser(&journal, keys, rows, &recovered.notes)?;
+        let reasons = lost.erase(&eraser, &journal).await?;
+        journal.close();
+        Ok::<_, EraseError>(reasons)
+    });
+    // [ERA-9] Its free pages have the erased names.
+    Index::remove(&path).map_err(at_index)?;
+    reasons
+}
+
+/// Runs `work`, which opens the journal in `folder`, and then removes the journal's working files.
+///
+/// Must be called outside a runtime, and with no node running on the copy.
+fn in_copy<T>(
+    folder: &Path,
+    work: impl Future<Output = Result<T, EraseError>>,
+) -> Result<T, EraseError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(|_no_thread| EraseError::Journal(JournalError::Failed))?;
-    runtime.block_on(async {
-        let index = Arc::new(Index::default());
-        let config = JournalConfig {
-            index: Arc::clone(&index),
-            folder: folder.to_owned(),
-            segment_bytes: COPY_LOG,
-            merge_delay: LogSettings::default().merge_delay,
-            metrics: JournalMetrics::default(),
-            derive_rows,
+    let result = runtime.block_on(work);
+    drop(runtime);
+    remove_working_files(folder)?;
+    result
+}
+
+fn copy_config(folder: &Path, index: Arc<Index>) -> JournalConfig {
+    JournalConfig {
+        index,
+        folder: folder.to_owned(),
+        segment_bytes: COPY_LOG,
+        merge_delay: LogSettings::default().merge_delay,
+        metrics: JournalMetrics::default(),
+        derive_rows,
+    }
+}
+
+/// Returns the entries that the erasure notes in `folder` name. Skips the segments that have no note.
+fn erased_entries(folder: &Path, keys: &NodeKeys) -> Result<BTreeMap<Degree, Vec<u64>>, ReadError> {
+    let mut reader = Reader::new(folder, keys.public(), KeySource::Segment);
+    reader.wants_only_notes = true;
+    let mut erased = BTreeMap::<Degree, Vec<u64>>::new();
+    loop {
+        let commit = match reader.read()? {
+            Step::Item(Item::Commit(commit)) => commit,
+            Step::End => return Ok(erased),
+            _ => continue,
         };
-        let found = RecoveredJournal::recover(folder, COPY_LOG, keys)?;
-        let rows = state::Rows::of_node(&index, keys);
-        replay(&found.history(), &rows, clock::now(), FailOn::Nothing, |_, _| Ok(Vec::new()))?;
-        let erased = Pending::all(&index).map_err(RebuildError::from)?;
-        let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
-        for Pending { pieces, degree, .. } in erased {
-            move_and_destroy(&journal, &index, pieces, degree).await?;
+        for note in &commit.pieces {
+            if let Some(degree) = Degree::of(note.entry.entry_type)
+                && let Some(erasure) = Erasure::read(note)
+            {
+                erased.entry(degree).or_default().extend(erasure.pieces);
+            }
         }
-        if lost.has_erasures() {
-            let notes = NodeNotes::read(&index).map_err(RebuildError::from)?;
-            let eraser = start_eraser(&journal, keys, rows, &notes)?;
-            lost.erase(&eraser, &journal).await?;
-        }
-        journal.close();
-        Ok::<_, EraseError>(())
-    })?;
-    Ok(remove_working_files(folder)?)
+    }
 }
 
 /// Returns the node's write-ahead log size in bytes, going by the newest such file.
@@ -147,8 +215,7 @@ const COPY_LOG: u64 = 64 << 10;
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use cmtp_codec::Digest;
-    use cmtp_codec::journal::{Degree, Erasure};
-    use cmtp_server_store::journal::{Draft, hide};
+    use cmtp_server_store::journal::{Draft, Pending, hide};
     use cmtp_spec::{EntryType, Opcode};
 
     use super::*;

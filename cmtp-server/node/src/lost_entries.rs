@@ -15,8 +15,6 @@ use cmtp_spec::EntryType;
 /// The lost entries at which a replay fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FailOn {
-    /// None, because the index will not serve requests.
-    Nothing,
     /// Entries of an unknown type. The operator has declared a loss, but the node's own log can repair these.
     DamagedEntries,
     /// Also entries with a damaged record.
@@ -56,7 +54,7 @@ impl<'a> LostEntries<'a> {
             Remains::Entries(commit) => Some(commit),
             Remains::Records(_) | Remains::Nothing(_) => None,
         };
-        let mut is_lost = commit.is_none() && self.fail_on >= FailOn::DamagedEntries;
+        let mut is_lost = commit.is_none();
         for (at, piece) in commit.iter().flat_map(|it| (it.first..).zip(&it.pieces)) {
             is_lost |= match piece.hidden.keys.has_content() {
                 true => self.fail_on >= FailOn::DamagedRecords && self.is_needed(at, piece),

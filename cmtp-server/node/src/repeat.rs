@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use cmtp_base::files::{Existing, sync_directory, write_whole};
-use cmtp_client_audit::{self as audit, Next, RecordKeys};
 use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::session::{Message, Random};
 use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
@@ -25,7 +24,7 @@ use cmtp_server_store::node_keys::NodeKeys;
 use cmtp_spec::EntryType;
 use data_encoding::HEXLOWER;
 
-use crate::erase_closed::finish_in_copy;
+use crate::erase_closed::{finish_in_copy, repeat_in_copy};
 use crate::{Node, NodeError};
 
 /// Lost entries that took access or data away, one per line: the type, a space and the content.
@@ -108,6 +107,26 @@ impl Removals {
         self.0.iter().any(|line| is_erasure(line))
     }
 
+    /// Drops the erasures whose message `journal` lacks, because it was lost too.
+    pub(super) fn drop_missing(&mut self, journal: &Journal) -> io::Result<()> {
+        let mut lines = Vec::new();
+        let mut names = Vec::new();
+        for line in self.0.iter().filter(|line| is_erasure(line)) {
+            let name = line.split_once(' ').and_then(|(_, it)| erased_message(journal, it));
+            let Some(name) = name else { continue };
+            lines.push(line.clone());
+            names.push(name);
+        }
+        let found = if names.is_empty() { Vec::new() } else { journal.find_messages(&names)? };
+        self.0.retain(|line| !is_erasure(line));
+        for (line, found) in lines.into_iter().zip(found) {
+            if !matches!(found, Err(FindError::Missing(_))) {
+                self.0.push(line);
+            }
+        }
+        Ok(())
+    }
+
     /// Repeats the erasures in `journal`. Keeps only those that its messages don't allow, and returns the reasons.
     pub(super) async fn erase(
         &mut self,
@@ -178,37 +197,28 @@ impl Removals {
 
 /// Erases, in the restored data in `data`, each message that a note or a waiting line declares erased.
 ///
-/// Returns the number of lines that still wait. A message that was in flight during the backup has to end first, and
-/// [AUD-26] allows no such entry before the new log. Must be called outside a runtime.
-pub fn repeat_erasures(data: &Path) -> io::Result<usize> {
+/// Returns the reason for each line that still waits. A message that was in flight during the backup has to end first,
+/// and [AUD-26] allows no such entry before the new log. Must be called outside a runtime.
+pub fn repeat_erasures(data: &Path, is_damaged: bool) -> io::Result<Vec<EraseError>> {
     let mut removals = Removals::load(data)?;
-    let folder = data.join(JOURNAL);
-    // This saves a replay of the whole journal.
-    if !removals.has_erasures() && !has_erasure_note(&folder).map_err(io::Error::other)? {
-        return Ok(0);
-    }
     let keys = Arc::new(NodeKeys::load(data).map_err(io::Error::other)?);
-    // [ERA-9] The recovery of a member's backup has made one.
-    Index::remove(&data.join(INDEX))?;
-    finish_in_copy(&folder, &keys, &mut removals).map_err(io::Error::other)?;
-    removals.replace(data)?;
-    Ok(removals.0.iter().filter(|line| is_erasure(line)).count())
-}
-
-/// Returns whether the journal in `folder` records an erasure. A note from an archive leaves a backup's keys intact.
-fn has_erasure_note(folder: &Path) -> Result<bool, audit::AuditError> {
-    let mut journal = audit::Journal::open(folder, RecordKeys::Beside)?.past_damage().only_notes();
-    loop {
-        match journal.read()? {
-            Next::Commit(commit) => {
-                if commit.pieces.iter().any(|it| Degree::of(it.entry.entry_type).is_some()) {
-                    return Ok(true);
-                }
-            }
-            Next::End | Next::Broken { .. } => return Ok(false),
-            _ => {}
-        }
+    let has_erasures = removals.has_erasures();
+    let has_destroyed = finish_in_copy(&data.join(JOURNAL), &keys, &mut removals);
+    if !matches!(has_destroyed, Ok(false)) {
+        // [ERA-9] The recovery of a member's backup has made one.
+        Index::remove(&data.join(INDEX))?;
     }
+    has_destroyed.map_err(io::Error::other)?;
+    // A message that seems lost may return with the repair.
+    if is_damaged && has_erasures {
+        return Err(io::Error::other("the journal is damaged; repair it before the start"));
+    }
+    let mut reasons = Vec::new();
+    if removals.has_erasures() {
+        reasons = repeat_in_copy(data, &keys, &mut removals).map_err(io::Error::other)?;
+    }
+    removals.replace(data)?;
+    Ok(reasons)
 }
 
 impl Node {

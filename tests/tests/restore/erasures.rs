@@ -6,6 +6,7 @@ use std::process::Output;
 
 use cmtp_codec::journal::Record;
 use cmtp_journal::removals;
+use cmtp_tests::cluster::{Cluster, succeeds};
 use cmtp_tests::load::pieces;
 use cmtp_tests::{Fixture, Home, Node, OutputExt};
 
@@ -86,6 +87,32 @@ fn a_restore_leaves_no_erased_call_readable() {
     }
     fixture.node.restart();
     assert!(fixture.run("get", &format!("0x001:{SECRET}"), &[]).exited(1).err().contains("410"));
+}
+
+#[test]
+fn the_restore_of_a_member_leaves_no_erased_call_readable() {
+    // [LOG-30] [ERA-9]
+    let mut cluster = Cluster::start("", 1);
+    let home = Home::new();
+    let root = cluster.root();
+    let rights = ["--read", "0xS:**", "--write", "0xS:**"];
+    let token = cluster.any().grant(&home.did, &rights);
+    let url = cluster.url(&format!("0xSW:0x001:{SECRET}"));
+    home.cmtp(["call", &url, "--token", &token, "--data", SECRET, "--retry", "1m"]).succeeded();
+    let backup = back_up(cluster.any(), &home, "backup");
+    let target = format!("0xS:0x001:{SECRET}");
+    succeeds(&cluster[1], &["erase", "--forget", "--yes", "--root", &root, "--of", &target]);
+    cluster.stop(1);
+    let restored = succeeds(&cluster[1], &["restore", path(&backup), "--root", &root]);
+    assert!(!restored.contains("erased call"), "{restored}");
+    let data = cluster[1].data();
+    let search = |source: &Path| home.cmtp(["audit", "search", path(source)]).succeeded().out();
+    assert!(search(&backup).contains(SECRET) && !search(data).contains(SECRET));
+    assert!(!data.join("index").exists());
+    let node = Node::start_in(data, "", &[]);
+    let token = node.grant(&home.did, &rights);
+    let get = ["get", &node.url(&format!("0x001:{SECRET}")), "--token", &token];
+    assert!(home.cmtp(get).exited(1).err().contains("410"));
 }
 
 #[test]

@@ -25,6 +25,7 @@ use cmtp_client_audit::archive::{Archive, NodeArchive};
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::team::{Change, MemberState};
 use cmtp_codec::{Mark, PublicKey};
+use cmtp_server_builtin::evidence::erase::EraseError;
 use cmtp_server_core::config::{ArchiveSettings, DOORS, INDEX, JOURNAL, LOG, archive_at};
 use cmtp_server_node::archive::{ArchiveState, ArchivedSecrets};
 use cmtp_server_node::backup::files::{chown_tree, copy_dir};
@@ -330,7 +331,7 @@ impl Restore<'_> {
             .and_then(|()| keep_root_key_location(&earlier, staging))
             .map_err(at(staging))?;
         // The final keys sign its notes. It precedes the swap, so no crash leaves erased calls in place.
-        extended.warnings.extend(self.erase(!damaged.is_empty())?);
+        extended.warnings.extend(self.erase(!damaged.is_empty()));
         chown_tree(staging, data)?;
         platform::sync_tree(staging).map_err(at(staging))?;
         // The node may have started during the download.
@@ -357,23 +358,30 @@ impl Restore<'_> {
         })
     }
 
-    /// [LOG-30] Repeats the erasures. Returns a warning if some have to wait for the node's start.
-    fn erase(self, is_damaged: bool) -> Result<Option<String>, RestoreError> {
-        match repeat_erasures(self.staging) {
-            Ok(0) => Ok(None),
-            Ok(left) => Ok(Some(format!(
-                "the backup has {} that only a running node can erase again; start the node before you read or copy its data",
-                count(left, "erased call", "erased calls")
-            ))),
-            // The damaged backup may be the only one.
-            Err(error) if is_damaged => Ok(Some(format!(
-                "erased calls may stay on disk until you repair the journal and start the node: {error}"
-            ))),
+    /// [LOG-30] Repeats the erasures, and returns warnings of those that remain.
+    fn erase(self, is_damaged: bool) -> Vec<String> {
+        let reasons = match repeat_erasures(self.staging, is_damaged) {
+            Ok(reasons) => reasons,
+            // The node tries again, and this backup may be the only one.
             Err(error) => {
-                let error = io::Error::other(format!("can't repeat the erasures: {error}"));
-                Err(at(self.staging)(error))
+                return vec![format!(
+                    "erased calls may stay on disk until the node starts: {error}"
+                )];
             }
+        };
+        // [NAM-5] The node can't erase these either.
+        let (names, others): (Vec<_>, Vec<_>) =
+            reasons.into_iter().partition(|it| matches!(it, EraseError::Name(_)));
+        let mut warnings = Vec::from_iter(names.iter().map(|reason| {
+            format!("an erased call is readable again, until you repeat its erasure: {reason}")
+        }));
+        if !others.is_empty() {
+            warnings.push(format!(
+                "the backup has {} that only a running node can erase again; start the node before you read or copy its data",
+                count(others.len(), "erased call", "erased calls")
+            ));
         }
+        warnings
     }
 
     /// [LOG-30] Fails unless the operator has chosen to keep or to drop the access that may have been removed.

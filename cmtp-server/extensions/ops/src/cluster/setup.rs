@@ -46,7 +46,8 @@ pub fn init(data: &Path, address: MemberAddress) -> Result<Enrolled, ClusterErro
     if ArchiveState::of(data).is_test() {
         return Err(ClusterError::Test(data.to_owned()));
     }
-    if is_copy(data) {
+    // [LOG-30] Only a single node repeats the lost removals, and its first start may have been interrupted.
+    if is_copy(data) || data.join(cmtp_journal::removals::NAME).exists() {
         return Err(ClusterError::Restored(data.to_owned()));
     }
     check_free(&address)?;

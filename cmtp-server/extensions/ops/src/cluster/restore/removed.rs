@@ -11,7 +11,7 @@ use cmtp_base::files::directory_of;
 use cmtp_client_audit::archive::{ArchiveError, NodeArchive};
 use cmtp_client_audit::{AuditError, Journal, Next, RecordKeys};
 use cmtp_codec::http::ApiName;
-use cmtp_codec::journal::{Commit, Degree, SettingReader};
+use cmtp_codec::journal::SettingReader;
 use cmtp_codec::team::{Team, TeamEntry};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_server_core::config::{JOURNAL, split_api_keys};
@@ -294,7 +294,9 @@ impl Removed {
             match journal.read().ok()? {
                 Next::Commit(commit) => {
                     // An earlier restore's own notes don't show that its data is current.
-                    if !is_unstarted || commit.time <= since || !has_only_offline_notes(&commit) {
+                    let is_offline = is_unstarted
+                        && commit.pieces.iter().all(|it| it.entry.may_be_offline_note());
+                    if !is_offline || commit.time <= since {
                         last = commit.time;
                     }
                     self.follows_backup |= last == since;
@@ -317,12 +319,6 @@ impl Removed {
             }
         }
     }
-}
-
-/// [AUD-26] Returns whether `commit` could have been written without a running node.
-fn has_only_offline_notes(commit: &Commit) -> bool {
-    let mut types = commit.pieces.iter().map(|it| it.entry.entry_type);
-    types.all(|it| it == EntryType::KEYS || Degree::of(it).is_some())
 }
 
 /// Returns the team of the node in `data`, without its names.
