@@ -143,7 +143,7 @@ kubernetes() {
 long_suite fleet "archives and fleets, with SeaweedFS and HAProxy, under kills, lost volumes and outages; as root"
 fleet() {
     tests/install python fleet
-    cargo build --profile test --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --lib --bins --test all
     tests/interop/fleet/all 9>&-
 }
 
