@@ -167,6 +167,7 @@ mirror() {
 
 long_suite cluster-upgrade "a cluster of the last release is upgraded, one member at a time; that release rejects the new data"
 cluster_upgrade() {
+    tests/install python
     [ -n "${CMTP_RELEASED:-}" ] || tests/install released
     cargo build --profile test --workspace --locked --bins --test all
     CMTP_RELEASED="${CMTP_RELEASED:-$CARGO_TARGET_DIR/released/debug}" \
