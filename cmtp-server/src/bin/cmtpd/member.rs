@@ -117,7 +117,7 @@ struct List {
 /// again. A DID need not be a member's.
 ///
 /// For the user of an identity provider, as `cmtpd sessions` shows it, this removes each of their
-/// personas, and blocks new logins and their calls through a shared door.
+/// personas, and blocks new logins and their calls through the gateway or a shared door.
 ///
 ///   cmtpd member remove ada
 ///   cmtpd member remove corp/ada
