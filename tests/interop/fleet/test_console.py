@@ -39,11 +39,7 @@ class Console(Fleet):
         return Response(response.status, None, response.read())
 
     def page(self, node, path="/orders/calls", key=None, **query):
-        # Searches have a low priority, so a busy machine may ask for another attempt.
-        for _ in range(5):
-            response = self.get(node, path, key, **query)
-            if b"too slow" not in response.body:
-                break
+        response = self.get(node, path, key, **query)
         self.assertEqual(response.status, 200, response.body)
         page = json.loads(response.body)
         room = query.get("limit", 50) - len(page.get("calls", []))
