@@ -86,6 +86,7 @@ class InlineProofs(Fleet):
     def test_only_the_roster_reveals_a_revoked_node(self):
         # [INL-6] [FLT-7] The node can't read the roster, so it keeps serving.
         [node] = self.start(1)
+        node.wait_for_archive()
         node.line.cut()
         self.fleet("retire", node.name, "--revoke", "--yes")
         file = self.call(node.port, "stolen")
