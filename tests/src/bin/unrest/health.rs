@@ -167,6 +167,7 @@ fn look(port: u16, states: &Mutex<BTreeMap<Subject, SubjectState>>) {
         let mut words = Subject::ALL.iter().map(|subject| subject.words()).chain([
             "ok",
             SESSION,
+            TIMEOUTS,
             "warning: the journal's disk has only",
         ]);
         words.any(|words| line.starts_with(words)) || line.ends_with(NO_SPACE)
@@ -190,6 +191,8 @@ fn look(port: u16, states: &Mutex<BTreeMap<Subject, SubjectState>>) {
 const SKEW: u64 = 300_000_000;
 /// Any other fault may close the node's own session, which the node then reopens.
 const SESSION: &str = "warning: the node cannot open its own session: ";
+/// Requests time out while NATS hangs. The next reply ends the warning.
+const TIMEOUTS: &str = "warning: requests on ask time out: ";
 /// [JRN-21] The warning lasts for a minute after the disk was nearly full.
 const NO_SPACE: &str = "than the journal's disk has left";
 
