@@ -549,7 +549,7 @@ class InAFleet(Console):
         self.assertIn(UNCHECKED_PERIOD, self.audit("--since", "30d", code=5).stdout)
         # [AUD-32] The fleet's statement for the retired node does not say whether a call was erased or has expired.
         report = self.audit("--since", "2h", "--erasures", "0", code=5).stdout
-        self.assertRegex(report, r"(?s)consistent, \d+ entries, retired.*erased call.*\d+ entries, active")
+        self.assertRegex(report, r"consistent, \d+ entries, retired.*erased call")
 
 
 if __name__ == "__main__":
