@@ -192,7 +192,7 @@ const SKEW: u64 = 300_000_000;
 /// Any other fault may close the node's own session, which the node then reopens.
 const SESSION: &str = "warning: the node cannot open its own session: ";
 /// Requests time out while NATS hangs. The next reply ends the warning.
-const TIMEOUTS: &str = "warning: requests on ask time out: ";
+const TIMEOUTS: &str = "warning: requests on ";
 /// [JRN-21] The warning lasts for a minute after the disk was nearly full.
 const NO_SPACE: &str = "than the journal's disk has left";
 
