@@ -794,11 +794,19 @@ pub fn copy(from: &Path, to: &Path) {
 /// # Panics
 /// If a directory can't be read.
 pub fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
+    files_of(std::fs::read_dir(directory).expect("the directory exists"), extensions)
+}
+
+fn files_of(entries: std::fs::ReadDir, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).expect("the directory exists") {
+    for entry in entries {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
-            found.extend(files(&path, extensions));
+            match std::fs::read_dir(&path) {
+                // A running door removes its staging directories.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                entries => found.extend(files_of(entries.expect("a readable one"), extensions)),
+            }
         } else if path
             .extension()
             .is_some_and(|it| extensions.iter().any(|extension| it == *extension))
