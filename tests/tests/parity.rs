@@ -136,8 +136,15 @@ impl Call {
         let layers = || replay.message.links.iter().filter_map(Link::layer);
         let response = || layers().filter(|it| [Step::SERVE, Step::SEGMENT].contains(&it.step));
         assert_eq!(response().next().map(|it| it.status.0.into()), Some(self.status), "{line}");
-        let body: Vec<u8> = response().flat_map(body_of).copied().collect();
-        assert!(body == self.body, "{line}: the response body differs");
+        if is_shared && response().any(|it| matches!(it.body, Body::Withheld(_))) {
+            // [DOR-48] Some responses repeat the request's credentials.
+            let body = self.body.to_ascii_lowercase();
+            let mut names = CREDENTIAL_HEADERS.iter().chain(&["password", "token"]);
+            assert!(names.any(|it| contains(&body, it)), "{line}: the response is withheld");
+        } else {
+            let body: Vec<u8> = response().flat_map(body_of).copied().collect();
+            assert!(body == self.body, "{line}: the response body differs");
+        }
 
         for name in layers().flat_map(Layer::fields).filter_map(header_name) {
             assert!(!CREDENTIAL_HEADERS.contains(&name), "{line}: the proof has {name}");
