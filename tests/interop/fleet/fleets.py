@@ -48,7 +48,11 @@ class Fleet(Scene):
 
     def certify(self, *nodes):
         """Runs the maintenance job until it has certified them."""
-        until("the nodes are certified", lambda: self.maintain(code=None) and all(it.health().startswith("ok") for it in nodes))
+        try:
+            until("the nodes are certified", lambda: self.maintain(code=None) and all(it.health().startswith("ok") for it in nodes))
+        except AssertionError as error:
+            logs = [self.maintain(code=None).both, *(it.log.read_text()[-2000:] for it in nodes)]
+            raise AssertionError("\n".join([str(error), *logs])) from None
         for node in nodes:
             node.wait_until_ready()
 
