@@ -15,7 +15,6 @@ use cmtp_codec::{Digest, Fqmn, KeyList, Verified};
 use cmtp_tests::mesh::Counter;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, OutputExt, size};
-use serde_json::json;
 
 use super::{FAST_LOG, back_up, copy_back, path, stop};
 
@@ -113,9 +112,9 @@ impl Model {
         });
         let output = run(&self.auditor);
         if !self.audited.is_subset(&self.journal) {
-            // A restore by hand can bring back a stolen key, whose checkpoint proves no loss.
-            let reasons = &output.json()["reasons"];
-            let is_stolen = self.has_theft && *reasons == json!(["stolen-key", "restore"]);
+            // A restore by hand can bring back a stolen key. If it has signed every entry, none proves a loss.
+            let report = output.json();
+            let is_stolen = report["gaps"]["stolen-key"]["count"] == report["counts"]["entries"];
             output.exited(if is_stolen { 5 } else { 4 });
         }
         if !output.status.success() {
