@@ -112,10 +112,7 @@ impl Model {
         });
         let output = run(&self.auditor);
         if !self.audited.is_subset(&self.journal) {
-            // A restore by hand can bring back a stolen key. If it has signed every entry, none proves a loss.
-            let report = output.json();
-            let is_stolen = report["gaps"]["stolen-key"]["count"] == report["counts"]["entries"];
-            output.exited(if is_stolen { 5 } else { 4 });
+            output.exited(4);
         }
         if !output.status.success() {
             for finding in output.json()["findings"].as_array().unwrap() {
@@ -125,7 +122,15 @@ impl Model {
                 );
             }
             self.auditor.cmtp(["audit", "accept", &self.node.did]).succeeded();
-            run(&self.auditor).succeeded();
+            let again = run(&self.auditor);
+            let report = again.json();
+            // A restore by hand can bring back a stolen key. If no other key has signed, the audit stores nothing.
+            if report["gaps"]["stolen-key"]["count"] == report["counts"]["entries"] {
+                again.exited(5);
+                self.audited.clear();
+                return;
+            }
+            again.succeeded();
         }
         self.audited.clone_from(&self.journal);
     }
