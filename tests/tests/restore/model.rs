@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +115,14 @@ impl Model {
         if !self.audited.is_subset(&self.journal) {
             output.exited(4);
         }
+        // A restore by hand can bring back a stolen key. If no other key has signed, the audit stores nothing.
+        let is_stolen = |output: &Output| {
+            let report = output.json();
+            report["gaps"]["stolen-key"]["count"] == report["counts"]["entries"]
+        };
+        if is_stolen(&output) && output.status.code() == Some(5) {
+            return;
+        }
         if !output.status.success() {
             for finding in output.json()["findings"].as_array().unwrap() {
                 assert!(
@@ -123,9 +132,7 @@ impl Model {
             }
             self.auditor.cmtp(["audit", "accept", &self.node.did]).succeeded();
             let again = run(&self.auditor);
-            let report = again.json();
-            // A restore by hand can bring back a stolen key. If no other key has signed, the audit stores nothing.
-            if report["gaps"]["stolen-key"]["count"] == report["counts"]["entries"] {
+            if is_stolen(&again) {
                 again.exited(5);
                 self.audited.clear();
                 return;
