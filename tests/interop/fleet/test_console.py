@@ -314,7 +314,14 @@ class Summaries(Console):
         self.wait_for_summaries(first)
         second.config.write_text(second.config.read_text().replace("1000000000000", "3000000"))
         self.restart(second)
-        self.assertIn(429, (self.get(second, "/orders/calls", text="absent").status for _ in range(10)))
+        # On a busy machine, a page ends before it has downloaded much.
+        cursor = None
+        for _ in range(100):
+            response = self.get(second, "/orders/calls", text="absent", **({"cursor": cursor} if cursor else {}))
+            if response.status != 200:
+                break
+            cursor = json.loads(response.body)["cursor"]
+        self.assertEqual(response.status, 429, response.body)
 
 
 class MissingNodes(Console):
