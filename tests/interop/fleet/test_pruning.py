@@ -550,6 +550,7 @@ class InAFleet(Console):
         # [AUD-32] The fleet's statement for the retired node does not say whether a call was erased or has expired.
         report = self.audit("--since", "2h", "--erasures", "0", code=5).stdout
         self.assertRegex(report, r"consistent, \d+ entries, retired.*erased call")
+        self.assertRegex(report, r"\d+ entries, active")
 
 
 if __name__ == "__main__":

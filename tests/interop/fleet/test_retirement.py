@@ -201,6 +201,7 @@ class Retirement(Fleet):
         until("the merge arrives", lambda: len(self.storage.list(f"records/{self.node.directory}/records/")) > len(merged))
         self.node.line.cut(rb"[A-Z]+ \S*/report ")
         self.assertEqual(self.node.process.wait(60), 1)
+        self.assertEqual(len(self.storage.list(f"records/{self.node.directory}/records/")), len(merged) + 1)
         self.audit()
         self.assertEqual([self.texts(it) for it in ("kept", "private")], [1, 0])
         self.fleet("erase", "--user", "api_key/bob", "--yes")
